@@ -76,11 +76,13 @@ fn our_sources() -> Vec<PathBuf> {
 }
 
 /// Crates that run a cluster, which the client-only build must not have.
-const CLUSTER: [&str; 20] = [
+const CLUSTER: [&str; 22] = [
     "grey-agent",
     "grey-attest",
     "grey-blob",
+    "grey-disk",
     "grey-exec",
+    "grey-machine",
     "grey-health",
     "grey-hosting",
     "grey-http",

@@ -4,8 +4,9 @@
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use grey_core::{CacheKeys, JobId, TaskId};
+use grey_disk::DirectoryDisk;
 use grey_proof::Digest;
-use grey_store::{CacheIndex, DirectoryDisk};
+use grey_store::CacheIndex;
 
 const ARRAY_TASKS: u64 = 1_000;
 

@@ -12,9 +12,10 @@ use grey_core::{
     TaskDefaults, TaskRange, TaskSpec, TenantRecord, Usage, UsageSource, WorkerId, apply_entry, leaves, plan,
     report_root,
 };
+use grey_disk::DirectoryDisk;
 use grey_proof::{Digest, ReportHeader, SigningKey, derive_seed, merkle_root};
 use grey_replica::{HardState, LogEntry, LogEntryKind, PersistBatch};
-use grey_store::{DirectoryDisk, Storage, StorageOptions};
+use grey_store::{Storage, StorageOptions};
 
 const TASKS: u32 = 1_000;
 

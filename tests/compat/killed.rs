@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use grey_store::{DirectoryDisk, Storage, StorageOptions};
+use grey_disk::DirectoryDisk;
+use grey_store::{Storage, StorageOptions};
 use serde_json::Value;
 
 use super::machine::Machine;

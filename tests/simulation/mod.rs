@@ -12,10 +12,11 @@ use grey_core::{
     ReportRecord, Resources, SandboxLevel, Signer, State, Submit, TaskDefaults, TaskId, TaskSpec, TenantId,
     TenantRecord, Tier, Usage,
 };
+use grey_disk::DirectoryDisk;
 use grey_health::RefusalCode;
 use grey_proof::{Certificate, Digest, Envelope, LogTree, Role, RootClass, RootFile, SigningKey};
 use grey_replica::{Options, Output, PersistBatch, Replica, ReplicaError, Server, ServerOutput, Ticket};
-use grey_store::{DirectoryDisk, Storage, StorageOptions};
+use grey_store::{Storage, StorageOptions};
 
 /// One step of virtual time, in milliseconds.
 const STEP_MS: u64 = 5;

@@ -9,11 +9,11 @@ use grey_client::Reporter;
 use grey_client::connection::session::Target;
 use grey_client::error::Error;
 use grey_client::system::{block_on, is_locked};
+use grey_disk::StoreError;
 use grey_exec::Submitters;
 use grey_hosting::{LocalOptions, Ready, run_local};
 use grey_node::config::metrics_listen;
 use grey_node::error::NodeError;
-use grey_store::StoreError;
 
 use super::node_config::TracesArguments;
 use super::serve::{

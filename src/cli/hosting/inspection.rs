@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use clap::{Args, FromArgMatches};
 use grey_client::system::is_locked;
 use grey_client::units;
+use grey_disk::lacks_inodes;
 use grey_node::config::WorkerConfig;
 use grey_node::format::is_node_directory;
 use grey_server::threads::disk_floor_bytes;
-use grey_store::lacks_inodes;
 use grey_worker::inspection::Inspection;
 
 use super::node_config::WorkerArguments;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use grey_client::error::{ANSWER_IS_NO, Error, REFUSED};
 use grey_client::system::create_private_directory;
 use grey_client::units;
-use grey_exec::AddressRange;
 use grey_exec::Submitters;
 use grey_hosting::{LocalOptions, Ready, run_local, run_server, run_worker};
+use grey_machine::addresses::AddressRange;
 use grey_node::config::Retained;
 use grey_node::config::{
     Configuration, Intake, LogConfig, LogFormat, MountConfig, Retention, WebhookHost, WebhookHosts,
@@ -388,7 +388,7 @@ pub fn local(arguments: &LocalArguments, data_dir: PathBuf) -> u8 {
             tracing::info!("ended");
             0
         }
-        Err(NodeError::Store(grey_store_error @ grey_store::StoreError::Locked { .. })) => {
+        Err(NodeError::Store(grey_store_error @ grey_disk::StoreError::Locked { .. })) => {
             tracing::info!(reason = %grey_store_error, "another process uses the data directory");
             tell(&StartReport::Locked);
             1

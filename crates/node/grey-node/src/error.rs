@@ -8,17 +8,17 @@ pub enum NodeError {
     )]
     UnknownGpuNodes(String),
     #[error(transparent)]
-    Store(#[from] grey_store::StoreError),
+    Store(#[from] grey_disk::StoreError),
     #[error(transparent)]
     Blob(#[from] grey_blob::BlobError),
     #[error(transparent)]
-    Exec(#[from] grey_exec::ExecError),
+    Machine(#[from] grey_machine::resources::MachineError),
+    /// An error of a part that only one kind of node has: a server's replica, or a worker's executor.
+    #[error(transparent)]
+    Part(Box<dyn std::error::Error + Send + Sync>),
     /// A submission limit is out of range.
     #[error("invalid submission limits: {0}")]
     Intake(String),
-    /// Consensus and state.
-    #[error(transparent)]
-    Replica(#[from] grey_replica::ReplicaError),
     #[error(transparent)]
     Agent(#[from] grey_agent::AgentError),
     /// Keys and certificates.
@@ -273,6 +273,11 @@ pub enum NodeError {
 }
 
 impl NodeError {
+    /// Wraps the error of a crate that this one may not import.
+    pub fn of_part(error: impl std::error::Error + Send + Sync + 'static) -> NodeError {
+        NodeError::Part(Box::new(error))
+    }
+
     pub fn io(action: &'static str, what: impl ToString) -> impl FnOnce(std::io::Error) -> NodeError {
         let what = what.to_string();
         move |source| NodeError::Io { action, what, source }

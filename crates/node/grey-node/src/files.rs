@@ -6,8 +6,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use grey_disk::{DirectoryLock, StoreError};
 use grey_proof::{Digest, SigningKey};
-use grey_store::{DirectoryLock, StoreError};
 
 use crate::error::NodeError;
 use crate::random::random;

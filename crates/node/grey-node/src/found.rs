@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use grey_core::{EnrolFounder, NewNode, NodeRole, Tier, TokenRole, TokenRow, limits};
+use grey_disk::DirectoryLock;
 use grey_proof::{Digest, RootClass, SigningKey};
-use grey_store::DirectoryLock;
 use grey_trust::join::{Accept, ServerAddress};
 use grey_trust::{ApiToken, Authority, certificate_request, tls_key_of_seed};
 use serde::{Deserialize, Serialize};

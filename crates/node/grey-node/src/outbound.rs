@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::{Request, StatusCode, Uri};
 use grey_core::WebhookUrl;
-use grey_exec::is_machine_local;
+use grey_machine::addresses::is_machine_local;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, Proxy, Response, Url};

@@ -3,7 +3,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use grey_store::StoreError;
+use grey_disk::StoreError;
 
 static DAMAGE: Mutex<Option<String>> = Mutex::new(None);
 

@@ -5,13 +5,14 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use grey_core::{Answer, Command, Effect, FromWorker, JobId, NodeVersion, Rejection, TaskId};
+use grey_disk::StoreError;
 use grey_health::Level;
 use grey_proof::VerifyingKey;
 use grey_replica::{
     FetchedSnapshot, OutgoingMessage, Peer, PersistBatch, Replica, ReplicaError, ReportChecked,
     TakenCheckpoint,
 };
-use grey_store::{Frozen, SnapshotFacts, SnapshotPart, StoreError};
+use grey_store::{Frozen, SnapshotFacts, SnapshotPart};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 

@@ -10,13 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use grey_agent::Executor;
 use grey_api::Problem;
 use grey_api::health::Condition;
 use grey_blob::BlobStore;
 use grey_core::{Resources, TenantId};
-use grey_exec::ProcessExecutor;
 use grey_node::attempts::items::ItemLists;
+use grey_node::attempts::local_executor::LocalExecutor;
 use grey_node::attempts::messages::LoopbackRequests;
 use grey_node::blobs::{Blobs, Bucket};
 use grey_node::config::{Intake, Retention, ServerConfig, TracesConfig, WebhookHosts};
@@ -92,10 +91,8 @@ pub struct Node {
     pub(crate) shown: ShownOutputs,
     pub retention: Arc<RetentionState>,
     pub items: Arc<ItemLists>,
-    /// The executor of this process. It has the logs of running tasks.
-    pub process: Option<Arc<dyn Executor>>,
-    /// The same executor, for programs inside of running tasks.
-    pub programs: Option<Arc<ProcessExecutor>>,
+    /// The executor of a local cluster.
+    pub executor: Option<Arc<dyn LocalExecutor>>,
     /// The logs of tasks that run on other machines, if there are any.
     pub remote_logs: Option<Arc<RemoteLogs>>,
     pub worker_versions: WorkerVersions,
@@ -219,7 +216,7 @@ pub enum NodeKind<'a> {
 
 /// The parts of a local cluster.
 pub struct LocalParts {
-    pub process: Arc<ProcessExecutor>,
+    pub executor: Arc<dyn LocalExecutor>,
     pub loopback: LoopbackRequests,
     pub queues_unplaceable: bool,
 }
@@ -310,8 +307,7 @@ impl Node {
             shown: ShownOutputs::default(),
             retention,
             items: Arc::default(),
-            process: local.map(|local| local.process.clone() as Arc<dyn Executor>),
-            programs: local.map(|local| local.process.clone()),
+            executor: local.map(|local| local.executor.clone()),
             remote_logs: cluster.map(|cluster| cluster.remote_logs.clone()),
             worker_versions: WorkerVersions::default(),
             signing,
@@ -344,7 +340,7 @@ impl Node {
             meters: threads.meters.clone(),
             traces: Traces::start(options.traces, &options.span_source, threads.meters.clone())?,
             disk: threads.room.clone(),
-            capacity: local.map(|local| local.process.capabilities().resources),
+            capacity: local.map(|local| local.executor.resources()),
             local_worker: local.filter(|local| !local.queues_unplaceable).map(|_| std::sync::OnceLock::new()),
             loopback: local.map(|local| local.loopback.clone()),
         })

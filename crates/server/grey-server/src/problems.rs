@@ -4,11 +4,11 @@ use grey_api::batch::BatchError;
 use grey_api::{ErrorCode, Problem};
 use grey_blob::BlobError;
 use grey_core::EntryError;
+use grey_disk::StoreError;
 use grey_health::{LimitRefusal, RefusalCode};
 use grey_node::blobs::BlobsError;
 use grey_replica::ReplicaError;
 use grey_request::rejected;
-use grey_store::StoreError;
 
 /// The hint of `outcome_unknown`. Only submissions take a key.
 pub const AFTER_UNKNOWN_OUTCOME: &str =

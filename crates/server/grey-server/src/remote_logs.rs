@@ -138,7 +138,7 @@ impl RemoteLogs {
         &self,
         worker: &Digest,
         list: &Content,
-        reader: &grey_exec::Reader,
+        reader: &grey_machine::reads::Reader,
     ) -> Option<Option<String>> {
         let (_, questions) = self.workers().get(worker).cloned()?;
         let awaited = matches!(list, Content::Blob(_)).then(|| Arc::new((*worker, list.digest())));
@@ -253,7 +253,7 @@ mod tests {
             (Arc::new(RemoteLogs::default()), Digest::of(b"worker"), Digest::of(b"list"));
         let _connected = streams.connected(worker, 1);
         let list = Content::Blob(grey_core::BlobReference { digest, size_bytes: 4 });
-        let mut check = Box::pin(streams.check(&worker, &list, &grey_exec::Reader::Worker));
+        let mut check = Box::pin(streams.check(&worker, &list, &grey_machine::reads::Reader::Worker));
         assert!(futures_util::poll!(check.as_mut()).is_pending());
         assert!(streams.is_checking(worker, digest));
         assert!(!streams.is_checking(Digest::ZERO, digest) && !streams.is_checking(worker, Digest::ZERO));

@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskFile};
 use crate::history::RecordKind;
+use grey_disk::{Disk, DiskFile};
 
 /// The kind of audit records. Their first number is the number of the record.
 pub const AUDIT_RECORDS: RecordKind = RecordKind(6);

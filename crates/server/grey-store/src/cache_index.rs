@@ -8,8 +8,8 @@ use grey_proof::Digest;
 use redb::{Durability, ReadableTable, TableDefinition};
 
 use crate::database::{self, File, contained, failure};
-use crate::disk::Disk;
-use crate::error::StoreError;
+use grey_disk::Disk;
+use grey_disk::StoreError;
 
 /// The name of the index's file.
 pub const CACHE_INDEX_FILE: &str = "cache.redb";
@@ -105,7 +105,7 @@ mod tests {
     use grey_core::JobId;
 
     use super::*;
-    use crate::disk::DirectoryDisk;
+    use grey_disk::DirectoryDisk;
 
     #[test]
     fn index_has_the_latest_task_of_each_key_until_its_entry_is_removed() {

@@ -8,9 +8,9 @@ use redb::{ReadableTable, ReadableTableMetadata, TableDefinition};
 use serde::{Deserialize, Serialize};
 
 use crate::database::{FACTS_KEY, File, contained, facts, failure, open, sealed, unsealed};
-use crate::disk::Disk;
-use crate::error::StoreError;
 use crate::incoming::{INCOMING_FILE, open_whole};
+use grey_disk::Disk;
+use grey_disk::StoreError;
 
 pub(crate) const STATE_FILE: &str = "state.redb";
 const FORMAT_VERSION: u64 = 1;

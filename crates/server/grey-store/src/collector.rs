@@ -5,10 +5,10 @@
 
 use std::sync::{Arc, PoisonError};
 
-use crate::disk::Disk;
-use crate::error::StoreError;
 use crate::history::{Block, HEADER_BYTES, HistoryReader, MAGIC, RecordKey, name};
 use crate::removed_segments::Horizons;
+use grey_disk::Disk;
+use grey_disk::StoreError;
 
 const NOTE_MAGIC: &[u8; 8] = b"GREYNOT1";
 /// The longest note, in bytes: it is about records of one segment.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use redb::{Database, ReadTransaction, ReadableDatabase, StorageBackend, WriteTransaction};
 
-use crate::disk::{Disk, DiskFile};
-use crate::error::StoreError;
+use grey_disk::StoreError;
+use grey_disk::{Disk, DiskFile};
 
 /// Memory that redb may hold for one file, in bytes: a node must stay small.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;

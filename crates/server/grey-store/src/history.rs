@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use crate::collector::{HistoryCollector, remove_files};
-use crate::disk::{Disk, DiskFile};
-use crate::error::StoreError;
 use crate::removed_segments::{Horizons, RemovedSegments};
+use grey_disk::StoreError;
+use grey_disk::{Disk, DiskFile};
 
 /// The kind of a record. The owner assigns the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

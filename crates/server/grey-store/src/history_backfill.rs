@@ -5,10 +5,10 @@
 //! and the transfer begins again.
 
 use crate::audit::AUDIT_RECORDS;
-use crate::error::StoreError;
 use crate::history::RecordKey;
 use crate::snapshot::{SnapshotFacts, SnapshotPart};
 use crate::storage::HistoryStorage;
+use grey_disk::StoreError;
 
 const HASH_BYTES: u64 = 32;
 

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::{MembershipFact, ROWS};
 use crate::database::{File, contained, failure, open, sealed, unsealed};
-use crate::disk::Disk;
-use crate::error::StoreError;
 use crate::snapshot::{SnapshotFacts, SnapshotPart, SnapshotReader};
+use grey_disk::Disk;
+use grey_disk::StoreError;
 
 pub(crate) const INCOMING_FILE: &str = "state.incoming";
 const ORIGIN: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("origin");

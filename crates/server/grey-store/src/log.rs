@@ -12,8 +12,8 @@ use redb::{ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize};
 
 use crate::database::{FACTS_KEY, File, contained, facts, failure, open, sealed};
-use crate::disk::Disk;
-use crate::error::StoreError;
+use grey_disk::Disk;
+use grey_disk::StoreError;
 
 pub const LOG_FILE: &str = "log.redb";
 const FORMAT_VERSION: u64 = 1;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use grey_replica::Recovered;
 
 use crate::checkpoint::{CheckpointStore, STATE_FILE};
-use crate::disk::Disk;
-use crate::error::StoreError;
 use crate::log::LOG_FILE;
 use crate::storage::{Storage, StorageOptions};
 use crate::tree::TREE_FILE;
+use grey_disk::Disk;
+use grey_disk::StoreError;
 
 /// An empty file that says that the directory has had a log.
 pub(crate) const MARK_FILE: &str = "log.created";

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::disk::Disk;
-use crate::error::StoreError;
+use grey_disk::Disk;
+use grey_disk::StoreError;
 
 pub(crate) const GONE_FILE: &str = "history.gone";
 const NEW_FILE: &str = "history.gone.new";

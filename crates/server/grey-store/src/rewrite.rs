@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 
 use crate::collector::HistoryCollector;
-use crate::error::StoreError;
 use crate::history::{MAGIC, RecordKey, footer, frame, name, open_sealed};
+use grey_disk::StoreError;
 
 /// The file in which the new segment is written. A restart leaves it until the next rewrite.
 pub(crate) const NEW_FILE: &str = "history.rewrite";

@@ -14,11 +14,11 @@ use crate::checkpoint::{
     AuditPosition, CheckpointStore, FrozenRows, MembershipFact, SideFacts, SidePosition,
 };
 use crate::collector::HistoryCollector;
-use crate::disk::Disk;
-use crate::error::StoreError;
 use crate::history::RecordKey;
 use crate::storage::{HistoryStorage, StorageOptions};
 use crate::tree::TreeFile;
+use grey_disk::Disk;
+use grey_disk::StoreError;
 
 const MAGIC: &[u8; 8] = b"GREYSNP1";
 const WHAT: &str = "the snapshot";

@@ -1,6 +1,5 @@
 //! The data directory of one node: its content, and the recovery at start.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use grey_replica::{
@@ -9,12 +8,12 @@ use grey_replica::{
 
 use crate::audit::{AUDIT_RECORDS, AuditDisk};
 use crate::checkpoint::{AuditPosition, CheckpointStore, SideFacts, SidePosition};
-use crate::disk::Disk;
-use crate::error::StoreError;
 use crate::history::{HistoryWriter, MAGIC, RecordKey};
 use crate::log::LogStore;
 use crate::snapshot::Frozen;
 use crate::tree::TreeFile;
+use grey_disk::Disk;
+use grey_disk::StoreError;
 
 #[derive(Debug, Clone, Copy)]
 pub struct StorageOptions {
@@ -251,25 +250,4 @@ pub fn clear(disk: &dyn Disk) -> Result<(), StoreError> {
         disk.remove(name).map_err(|error| StoreError::io(name, "remove", error))?;
     }
     Ok(())
-}
-
-/// Bytes free for this user on the disk of a path.
-pub fn free_bytes(path: &Path) -> Result<u64, StoreError> {
-    let facts = rustix::fs::statvfs(path)
-        .map_err(|error| StoreError::io(&path.display().to_string(), "measure", error.into()))?;
-    Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
-}
-
-/// Whether the disk of a path has too few inodes for the files of a task. Some file systems have no limit, and report 0
-/// of 0.
-pub fn lacks_inodes(path: &Path) -> bool {
-    const MIN_INODES: u64 = 16;
-    rustix::fs::statvfs(path).is_ok_and(|facts| facts.f_files > 0 && facts.f_favail < MIN_INODES)
-}
-
-/// Size of the disk of a path, in bytes.
-pub fn total_bytes(path: &Path) -> Result<u64, StoreError> {
-    let facts = rustix::fs::statvfs(path)
-        .map_err(|error| StoreError::io(&path.display().to_string(), "measure", error.into()))?;
-    Ok(facts.f_blocks.saturating_mul(facts.f_frsize))
 }

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use grey_proof::Digest;
 
-use crate::disk::{Disk, DiskFile};
-use crate::error::StoreError;
+use grey_disk::StoreError;
+use grey_disk::{Disk, DiskFile};
 
 pub(crate) const TREE_FILE: &str = "tree.hashes";
 const HASH_BYTES: u64 = 32;

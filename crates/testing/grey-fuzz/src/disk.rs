@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use grey_store::{Disk, DiskFile};
+use grey_disk::{Disk, DiskFile};
 
 /// Maximum size of a file. A damaged file may request any length, which must not exhaust the machine's memory.
 const FILE_BYTES: u64 = 64 * 1024 * 1024;

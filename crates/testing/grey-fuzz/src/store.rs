@@ -6,13 +6,13 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes as Data;
 use grey_core::NodeVersion;
+use grey_disk::{Disk, Journal, StoreError};
 use grey_proof::Digest;
 use grey_replica::{
     Checkpoint, HardState, LogEntry, LogEntryKind, LogReader, Membership, Options, PersistBatch, Replica,
 };
 use grey_store::{
-    Disk, Journal, RecordKey, RecordKind, Restoring, SnapshotPart, SnapshotReader, SnapshotWriter, Storage,
-    StorageOptions, StoreError,
+    RecordKey, RecordKind, Restoring, SnapshotPart, SnapshotReader, SnapshotWriter, Storage, StorageOptions,
 };
 
 use crate::Random;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use grey_store::{Disk, DiskFile};
+use grey_disk::{Disk, DiskFile};
 
 use crate::random::Stream;
 use crate::sparse_file::SparseFile;

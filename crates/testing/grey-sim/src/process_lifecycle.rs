@@ -1,6 +1,6 @@
 //! Starts and ends of processes, and the state of their disks in between.
 
-use grey_store::StoreError;
+use grey_disk::StoreError;
 
 use crate::disk::SyncFault;
 use crate::fact::Fact;

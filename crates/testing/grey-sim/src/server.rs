@@ -7,12 +7,13 @@ use grey_core::{
     Applied, Command, Effect, FromWorker, HistoryRecord, JobId, NodeStanding, NodeVersion, OPTIONS_LEVEL,
     State, ToWorker,
 };
+use grey_disk::{Disk, StoreError};
 use grey_proof::{Digest, VerifyingKey, stored_hash_count};
 use grey_replica::{
     Options, Output, Peer, PeerMessage, PersistBatch, Replica, ReplicaError, Server as Replicated,
     ServerOptions, ServerOutput, StepLimits, TakenCheckpoint, Ticket, UncheckedReport,
 };
-use grey_store::{Disk, RecordKey, RecordKind, Storage, StorageOptions, StoreError};
+use grey_store::{RecordKey, RecordKind, Storage, StorageOptions};
 
 use crate::cost::{Cost, Meter, recorded_bytes, stated_bytes};
 use crate::disk::SimulatedDisk;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use grey_core::Resources;
+use grey_disk::StoreError;
 use grey_proof::Digest;
 use grey_replica::{HardState, LogReader};
-use grey_store::{RecordKey, RecordKind, Storage, StorageOptions, StoreError};
+use grey_store::{RecordKey, RecordKind, Storage, StorageOptions};
 
 use crate::disk::{SimulatedDisk, SyncFault};
 use crate::fact::Fact;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use grey_disk::{Disk, StoreError};
 use grey_replica::FetchedSnapshot;
-use grey_store::{Disk, Frozen, HistoryStorage, Incoming, SnapshotReader, SnapshotWriter, StoreError};
+use grey_store::{Frozen, HistoryStorage, Incoming, SnapshotReader, SnapshotWriter};
 
 use crate::message::Packet;
 use crate::network::NodeIndex;

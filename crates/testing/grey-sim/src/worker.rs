@@ -7,8 +7,8 @@ use grey_core::{
     Abilities, Ability, AttemptId, AttemptResult, BlobReference, Content, FromWorker, Outcome, OutputFile,
     Resources, SandboxLevel, Signer, ToWorker, Usage, WorkerMessage,
 };
+use grey_disk::Journal;
 use grey_proof::{Digest, SigningKey, VerifyingKey};
-use grey_store::Journal;
 
 use crate::cost::{Cost, Meter, stated_bytes};
 use crate::disk::SimulatedDisk;

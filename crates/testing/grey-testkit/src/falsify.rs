@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use grey_disk::DirectoryDisk;
 use grey_replica::Checkpoint;
-use grey_store::{DirectoryDisk, Storage, StorageOptions};
+use grey_store::{Storage, StorageOptions};
 
 /// The key of the row that has the state's position and, in its last bytes, its hash.
 const POSITION: u8 = 9;

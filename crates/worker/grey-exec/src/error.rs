@@ -6,6 +6,15 @@ use std::path::{Path, PathBuf};
 /// Why an executor cannot start. The failure of an attempt is a `Finished` event instead.
 #[derive(Debug, thiserror::Error)]
 pub enum ExecError {
+    /// The worker has never been idle under 0.5.0, so its attempts still have the shim of a release before it.
+    #[error(
+        "{attempts} tasks still run here under a shim from before Grey 0.5.0, and this version cannot adopt them. Start \
+         this worker with 0.5.0 again, drain it, and then upgrade it"
+    )]
+    OutdatedShim {
+        /// The number of attempts that the shim holds.
+        attempts: usize,
+    },
     /// The directory for attempts cannot be created, read or cleaned.
     #[error("the work directory {path} cannot be used: {source}; its files must belong to the user of Grey")]
     WorkDirectory {
@@ -36,13 +45,6 @@ pub enum ExecError {
     /// An option is out of range.
     #[error("{field} is {value}, and must be {expected}")]
     Options { field: &'static str, value: u64, expected: &'static str },
-    /// The machine's resources cannot be read.
-    #[error("{what} cannot be read")]
-    Machine {
-        what: &'static str,
-        #[source]
-        source: io::Error,
-    },
 }
 
 impl ExecError {

@@ -6,7 +6,7 @@ use crate::os::fence::Fence;
 use crate::os::system::Consumed;
 use crate::output::pattern::Pattern;
 use crate::protocol::message::{self, FromShim, ToShim};
-use crate::protocol::plan::{NotStarted, Plan, PlannedInput, REPORT_BYTES as LENGTH, Report, Stage};
+use crate::protocol::plan::{NotStarted, Plan, REPORT_BYTES as LENGTH, Report, Stage};
 
 /// The length of a report.
 pub const REPORT_BYTES: usize = LENGTH;
@@ -44,8 +44,6 @@ pub fn matches(pattern: &str, path: &[u8], mut budget: u64) -> Option<bool> {
 
 /// Encoded plans and reports.
 pub fn examples() -> Vec<Vec<u8>> {
-    let input =
-        PlannedInput { source: PathBuf::from("/blobs/b"), path: PathBuf::from("in/a"), executable: true };
     let plan = Plan {
         has_own_network: false,
         own_files: Vec::new(),
@@ -60,7 +58,6 @@ pub fn examples() -> Vec<Vec<u8>> {
         probe: false,
         directory: PathBuf::from("/w/t1-e2"),
         stdin: Some(PathBuf::from("/blobs/a")),
-        inputs: vec![input],
         command: vec![b"sh".to_vec(), b"-c".to_vec()],
         environment: vec![b"A=b".to_vec()],
         secrets: Vec::new(),
@@ -74,7 +71,7 @@ pub fn examples() -> Vec<Vec<u8>> {
         Report::Started,
         Report::NotStarted(NotStarted::NotFound, 2),
         Report::Ended(256, used),
-        Report::Failed(Stage::Input, 5, 1),
+        Report::Failed(Stage::Secrets, 5, 1),
     ];
     let reports = reports.into_iter().flat_map(Report::encode).collect();
     vec![plan.encode().split_off(4), reports]

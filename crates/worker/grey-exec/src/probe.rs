@@ -98,7 +98,6 @@ pub(crate) fn plan(fence: Fence, directory: &Path) -> Plan {
         probe: true,
         directory: directory.to_path_buf(),
         stdin: None,
-        inputs: Vec::new(),
         command: Vec::new(),
         environment: Vec::new(),
         secrets: Vec::new(),

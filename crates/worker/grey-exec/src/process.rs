@@ -30,11 +30,10 @@ use crate::error::ExecError;
 use crate::inputs::Inputs;
 use crate::os::clock::monotonic_ns;
 use crate::os::fence::Fence;
-use crate::os::machine::memory_for_all_tasks;
 use crate::output::capture::Brought;
 use crate::output::state;
 use crate::probe::{probe, without_earlier_probe};
-use crate::reads::{Inspector, ReadList, Reader};
+use crate::reads::Inspector;
 use crate::sandbox::network::spec::NetworkOptions;
 use crate::sandbox::prepare::Confiner;
 use crate::separation::SeparationOptions;
@@ -45,6 +44,8 @@ use crate::trial::{Trial, Tried};
 use crate::usage::sampler::{MIN_PAUSE, Sampler};
 use crate::user::Identity;
 use crate::user::database::Accounts;
+use grey_machine::reads::{ReadList, Reader};
+use grey_machine::resources::memory_for_all_tasks;
 
 /// The maximum of accepted, unfinished attempts: as many as a worker may hold.
 const ACCEPTED: usize = WORKER_SLOTS as usize;
@@ -179,11 +180,12 @@ impl ProcessExecutor {
         // In version 2 of cgroups, this may move the process into another group, and the shim has to follow.
         let groups = control_groups(&work, options.resources.cpu_millicores);
         let directories = groups.as_ref().map(Groups::directories).unwrap_or_default();
-        let (launcher, socket) = (options.launcher.clone(), options.shim_socket.clone());
-        let opened = ShimClient::open(launcher, socket, options.descriptors, directories);
-        let (shim_client, held) = opened.map_err(|error| {
-            ExecError::of_launch(&options.launcher, options.shim_socket.as_deref(), &error)
-        })?;
+        let (shim_client, held) = ShimClient::open(
+            options.launcher.clone(),
+            options.shim_socket.clone(),
+            options.descriptors,
+            directories,
+        )?;
         let held = without_earlier_probe(&shim_client, held);
         let going_on: Vec<AttemptId> = held.iter().map(|found| found.attempt).collect();
         work.sweep(&going_on)?;
@@ -481,9 +483,7 @@ fn limits(
     if let Err(error) = groups.limit_all(memory_for_all_tasks(options.resources.memory_bytes)) {
         tracing::warn!(%error, "the memory of all tasks together is not capped, so they can use the worker's reserve");
     }
-    if trial.shim_client.takes_limits() {
-        trial.limits(&groups)?;
-    }
+    trial.limits(&groups)?;
     let core_locks = options.confines.then(|| std::path::absolute(options.work_dir.with_file_name("cores")));
     Ok(Limits::new(groups, options.default_limits, options.resources, core_locks.and_then(Result::ok)))
 }

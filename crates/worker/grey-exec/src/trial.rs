@@ -94,19 +94,10 @@ impl Trial<'_> {
 
     /// Runs the trials that have no result yet. `held` are the surroundings of attempts that go on.
     pub(crate) fn complete(&self, tried: &Tried, groups: Option<&Groups>, held: &[&Confinement]) {
-        if self.shim_client.takes_logins() {
-            tried.mapped_users.get_or_init(|| self.mapped_user());
-        }
-        if self.shim_client.takes_full() {
-            tried.full.get_or_init(|| self.full(groups, held));
-        }
-        if let Some(confiner) = tried.confiner() {
-            if self.shim_client.takes_networks() {
-                tried.internet.get_or_init(|| self.internet(confiner));
-            }
-            if self.shim_client.takes_images() {
-                tried.images.get_or_init(|| self.image(confiner).map_err(|why| why.detail));
-            }
+        tried.mapped_users.get_or_init(|| self.mapped_user());
+        if let Ok(confiner) = tried.full.get_or_init(|| self.full(groups, held)) {
+            tried.internet.get_or_init(|| self.internet(confiner));
+            tried.images.get_or_init(|| self.image(confiner).map_err(|why| why.detail));
         }
         if !self.shim_client.takes_separations() {
             return;
@@ -167,9 +158,7 @@ impl Trial<'_> {
                 })
             };
             attempt(Sees::Own)?;
-            Ok(confiner.switches_users()
-                && self.shim_client.takes_prepared()
-                && attempt(Sees::Common(Vec::new())).is_ok())
+            Ok(confiner.switches_users() && attempt(Sees::Common(Vec::new())).is_ok())
         })?;
         Ok(if takes_prepared { confiner } else { confiner.without_prepared_root() })
     }
@@ -184,8 +173,7 @@ impl Trial<'_> {
 
     /// An empty directory serves as the image. The worker's network saves the time for a new one.
     fn image(&self, confiner: &Confiner) -> Result<(), Unconfinable> {
-        let network = self.shim_client.takes_networks().then_some(Network::Host);
-        self.confined(confiner, network, Sees::Own, |mut plan| {
+        self.confined(confiner, Some(Network::Host), Sees::Own, |mut plan| {
             if let Some(Confinement { entries, .. }) = &mut plan.confinement {
                 *entries = image_root::adapted(std::mem::take(entries), &plan.directory.join(TEMPORARY))?;
             }
@@ -231,7 +219,7 @@ impl Trial<'_> {
         let ran = attempt(&directory.path);
         let work = directory.path.join(WORK);
         let emptied = match remove_left(&work) {
-            // Not every stand-in leaves files, and an earlier shim has none.
+            // Not every stand-in leaves files.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             emptied => emptied,
         };

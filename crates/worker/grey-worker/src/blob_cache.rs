@@ -40,7 +40,7 @@ impl BlobCache {
             let (cache, begun) = (self.clone(), Instant::now());
             let shrink = move || {
                 // A disk that cannot be measured reports its error at the next write.
-                let free_bytes = || grey_store::free_bytes(cache.blobs.directory()).unwrap_or(u64::MAX);
+                let free_bytes = || grey_disk::free_bytes(cache.blobs.directory()).unwrap_or(u64::MAX);
                 let lacks_room = take_lack_of_room();
                 cache.shrink(|| if lacks_room { 0 } else { free_bytes() })
             };

@@ -45,8 +45,8 @@ impl DiskPause {
             return;
         }
         self.checked = Instant::now();
-        let lacks_bytes = grey_store::free_bytes(&self.directory).is_ok_and(|free| free < MIN_FREE_BYTES);
-        if !lacks_bytes && !grey_store::lacks_inodes(&self.directory) {
+        let lacks_bytes = grey_disk::free_bytes(&self.directory).is_ok_and(|free| free < MIN_FREE_BYTES);
+        if !lacks_bytes && !grey_disk::lacks_inodes(&self.directory) {
             self.had_room = self.checked;
             if self.is_paused && agent.resume() {
                 self.is_paused = false;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use grey_agent::Executor;
 use grey_core::{SandboxLevel, TaskLimits};
-use grey_exec::{NetworkOptions, ProcessExecutor, ProcessOptions, machine_resources};
+use grey_exec::{NetworkOptions, ProcessExecutor, ProcessOptions};
+use grey_machine::resources::machine_resources;
 use grey_node::config::WorkerConfig;
 use grey_node::error::NodeError;
 use grey_node::random::random;
@@ -57,7 +58,7 @@ impl Inspection {
             least_isolation,
             download_cache_bytes: 0,
         };
-        let executor = ProcessExecutor::new(options, Arc::new(|_| {}))?;
+        let executor = ProcessExecutor::new(options, Arc::new(|_| {})).map_err(NodeError::of_part)?;
         must_enforce(&executor, least_isolation)?;
         let capabilities = executor.capabilities();
         Ok(Inspection {

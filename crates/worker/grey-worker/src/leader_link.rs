@@ -12,8 +12,6 @@ use grey_core::{AttemptId, Epoch, FromWorker, NodeVersion, TaskId, ToWorker, Wor
 use grey_exec::ProcessExecutor;
 use grey_health::{Backoff, BackoffOptions, Chance};
 use grey_node::attempts::messages::WorkerMessage;
-use grey_node::attempts::programs::attend;
-use grey_node::attempts::read_check;
 use grey_node::blobs::Blobs;
 use grey_node::membership::{RenewalCall, ServerPlace};
 use grey_node::node_client::{Dialled, NotTaken, RemovalCheck, Servers, say};
@@ -31,6 +29,8 @@ use super::local_logs::LocalLogs;
 use super::reroute::better_connection;
 use super::server_list::{follow_servers, learn_servers};
 use super::silence::Silence;
+use crate::programs::{KILL_TIME, attend};
+use crate::read_check;
 
 /// Messages that wait to be sent. A worker has few in flight at once.
 const QUEUE_LENGTH: usize = 256;
@@ -379,7 +379,7 @@ async fn run_program(
         // The user or the leader is gone. Dropping `attended` at once would end the input before the program is killed.
         () = &mut fed => {
             disconnected.notify_one();
-            drop(tokio::time::timeout(grey_node::attempts::programs::KILL_TIME, attended).await);
+            drop(tokio::time::timeout(KILL_TIME, attended).await);
             return;
         }
     }

@@ -4,11 +4,11 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use grey_disk::{Journal, StoreError};
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::attempts::room_wait::{ROOM_RETRY_INTERVAL, waits_for_room};
 use grey_node::error::NodeError;
 use grey_node::spawn::spawn;
-use grey_store::{Journal, StoreError};
 
 /// The longest time for which the file keeps the output of results that the cluster has accepted.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
@@ -86,7 +86,7 @@ fn write(
 mod tests {
     use std::sync::Arc;
 
-    use grey_store::DirectoryDisk;
+    use grey_disk::DirectoryDisk;
 
     use super::*;
 

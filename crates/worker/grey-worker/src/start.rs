@@ -8,10 +8,12 @@ use std::thread::JoinHandle;
 
 use grey_agent::{Agent, AgentOptions, EventSink, Executor, WorkerLeaseOptions};
 use grey_core::{FromWorker, SandboxLevel, Signer, TaskLimits};
+use grey_disk::{Disk, Journal};
 use grey_exec::{
     NetworkOptions, NoopExecutor, ProcessExecutor, ProcessOptions, Reserved, SeparationOptions, Submitters,
-    machine_resources, raise_descriptors,
+    raise_descriptors,
 };
+use grey_machine::resources::machine_resources;
 use grey_node::attempts::items::ItemLists;
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::blobs::Blobs;
@@ -22,7 +24,6 @@ use grey_node::spawn::{spawn, spawn_task};
 use grey_node::traces::Traces;
 use grey_node::troubles::Troubles;
 use grey_proof::SigningKey;
-use grey_store::{Disk, Journal};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
@@ -59,7 +60,7 @@ pub fn process_options(data_dir: &Path, launcher: PathBuf) -> Result<ProcessOpti
         separation: SeparationOptions { hidden: vec![data_dir.to_owned()], ..SeparationOptions::default() },
         least_isolation: SandboxLevel::None,
         confines: false,
-        download_cache_bytes: grey_store::total_bytes(data_dir)? / DOWNLOAD_CACHE_PART,
+        download_cache_bytes: grey_disk::total_bytes(data_dir)? / DOWNLOAD_CACHE_PART,
     })
 }
 
@@ -94,7 +95,7 @@ impl Executors {
     pub fn start(options: ProcessOptions, worker: Sender<WorkerMessage>) -> Result<Executors, NodeError> {
         let (resources, events) = (options.resources, worker.clone());
         let sink: EventSink = Arc::new(move |event| drop(events.send(WorkerMessage::Event(event))));
-        let process = Arc::new(ProcessExecutor::new(options, sink.clone())?);
+        let process = Arc::new(ProcessExecutor::new(options, sink.clone()).map_err(NodeError::of_part)?);
         Ok(Executors { process, noop: Arc::new(NoopExecutor::new(resources, sink)), worker })
     }
 }

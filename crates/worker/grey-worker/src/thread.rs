@@ -17,6 +17,7 @@ use grey_core::{
     AttemptId, AttemptResult, ExecutorKind, FromWorker, GPU, InputDirectory, InputFile, Items, Note,
     NoteKind, Outcome, Stage, TaskSpec, Usage,
 };
+use grey_disk::Journal;
 use grey_node::attempts::messages::{Received, WorkerMessage};
 use grey_node::blobs::item_lists;
 use grey_node::error::{GatherError, NodeError};
@@ -25,7 +26,6 @@ use grey_node::traces::Traces;
 use grey_node::troubles::Troubles;
 use grey_proof::Digest;
 use grey_request::{ListedItem, fill_in};
-use grey_store::Journal;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot, watch};

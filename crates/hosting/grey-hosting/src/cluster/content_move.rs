@@ -2,6 +2,7 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_blob::{BlobError, BlobStore};
+use grey_disk::DirectoryLock;
 pub use grey_node::blobs::BucketAccess;
 use grey_node::blobs::{Bucket, PutError, Sender, record_place};
 use grey_node::config::ServerConfig;
@@ -9,7 +10,6 @@ use grey_node::credentials::NodeCredentials;
 use grey_node::error::NodeError;
 use grey_node::format::check_node_directory;
 use grey_proof::Digest;
-use grey_store::DirectoryLock;
 
 use crate::startup::runtime;
 

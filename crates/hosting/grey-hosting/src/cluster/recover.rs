@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grey_core::{Command, Entry, NodeRole, NodeStanding, Recover, RecoverySource, SetNodeStanding};
+use grey_disk::{DirectoryDisk, DirectoryLock, Disk};
 use grey_node::clock::wall_ms;
 use grey_node::config::CHECKPOINT_BYTES;
 use grey_node::credentials::NodeCredentials;
@@ -19,7 +20,7 @@ use grey_server::threads::agreement::must_not_have_diverged;
 use grey_server::threads::{
     Peers, ServerThreads, ServerThreadsOptions, end, own_version, start_server_threads,
 };
-use grey_store::{DirectoryDisk, DirectoryLock, Disk, Storage, StorageOptions};
+use grey_store::{Storage, StorageOptions};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::oneshot;
 

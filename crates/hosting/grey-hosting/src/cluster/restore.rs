@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use grey_blob::BlobStore;
 use grey_core::{Command, Entry, Recover, RecoverySource, Retained, SetRetention, State, limits};
+use grey_disk::{DirectoryDisk, DirectoryLock, Disk};
 use grey_node::blobs::{Bucket, Sender, record_place};
 use grey_node::clock::wall_ms;
 use grey_node::config::ServerConfig;
@@ -18,7 +19,7 @@ use grey_node::found::{FirstServer, Founded, Origin};
 use grey_node::random::random;
 use grey_proof::{Digest, RootClass, SigningKey};
 use grey_server::backup::{Header, Inventory, SnapshotSummary, Visitor, damaged, walk};
-use grey_store::{DirectoryDisk, DirectoryLock, Disk, Restoring, SnapshotPart, Storage, StorageOptions};
+use grey_store::{Restoring, SnapshotPart, Storage, StorageOptions};
 use grey_trust::Authority;
 
 use super::content_move::{BucketAccess, failed, open_bucket};
@@ -178,7 +179,7 @@ pub fn restore(
 fn contents(directory: &Path) -> Result<Vec<PathBuf>, NodeError> {
     let held = std::fs::read_dir(directory).map_err(NodeError::io("read", directory.display()))?;
     let is_content = |entry: &DirEntry| {
-        ["lock", grey_store::HOST_FILE, "lost+found"].iter().all(|name| entry.file_name() != *name)
+        ["lock", grey_disk::HOST_FILE, "lost+found"].iter().all(|name| entry.file_name() != *name)
     };
     Ok(held.flatten().filter(is_content).map(|entry| entry.path()).collect())
 }

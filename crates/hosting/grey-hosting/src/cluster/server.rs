@@ -9,6 +9,7 @@ use grey_blob::BlobStore;
 use grey_core::{
     Command, EnrolFounder, NodeRole, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL, SetNodeVersion,
 };
+use grey_disk::{DirectoryDisk, Disk};
 use grey_node::attestation::PlatformSources;
 use grey_node::attestation::measurement::Measurement;
 use grey_node::blobs::{Bucket, check_place, copy, until_another_has_a_bucket};
@@ -43,7 +44,6 @@ use grey_server::threads::refusal_recorder::record_last_refusals;
 use grey_server::threads::{
     Peers, ServerThreads, ServerThreadsOptions, SnapshotSource, end, own_version, raise, start_server_threads,
 };
-use grey_store::{DirectoryDisk, Disk};
 use grey_trust::{
     ClusterCertificate, JoinToken, Trust, client_config, client_plane_config, pem, server_config,
     tls_key_of_seed,

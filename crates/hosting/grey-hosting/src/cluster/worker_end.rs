@@ -7,11 +7,11 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use grey_core::limits;
+use grey_disk::JOURNAL_FILE;
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::config::WorkerConfig;
 use grey_node::credentials::{NODE_FILE, NODE_KEY_FILE};
 use grey_node::error::NodeError;
-use grey_store::JOURNAL_FILE;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 

@@ -16,8 +16,9 @@ use std::time::{Duration, Instant};
 use grey_agent::Executor;
 use grey_blob::BlobStore;
 use grey_core::{NEWEST_FEATURE_LEVEL, Worker, validate};
-use grey_exec::AddressRange;
+use grey_disk::{DirectoryDisk, DirectoryLock, Disk};
 use grey_http::metrics_listener::MetricsListener;
+use grey_machine::addresses::AddressRange;
 use grey_node::attempts::messages::LoopbackRequests;
 use grey_node::clock::wall_ms;
 use grey_node::config::{
@@ -34,7 +35,6 @@ use grey_server::threads::refusal_recorder::record_last_refusals;
 use grey_server::threads::{
     ServerThreads, ServerThreadsOptions, ask, end, own_version, raise, start_server_threads,
 };
-use grey_store::{DirectoryDisk, DirectoryLock, Disk};
 use grey_worker::devices::gpus::{Offer, offer};
 use grey_worker::{ApiAccess, ApiRoute, Executors, WorkerKind, WorkerOptions, process_options, start_worker};
 use tokio::net::{TcpListener, UnixListener};
@@ -310,7 +310,7 @@ async fn start(
         traces: options.traces.as_ref(),
         span_source: SpanSource { cluster: signer.cluster, node: signer.node, name: None, role: "local" },
         kind: NodeKind::Local(LocalParts {
-            process: executors.process.clone(),
+            executor: Arc::new(grey_worker::SharedExecutor(executors.process.clone())),
             loopback,
             queues_unplaceable: options.queues_unplaceable,
         }),

@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// Files that belong to the running process, and not to the data.
-const LEFT_OUT: [&str; 4] = ["lock", grey_store::HOST_FILE, "reserve", "grey.log"];
+const LEFT_OUT: [&str; 4] = ["lock", grey_disk::HOST_FILE, "reserve", "grey.log"];
 /// The only folder with data. The others are caches and work directories.
 const BLOBS: &str = "blobs";
 

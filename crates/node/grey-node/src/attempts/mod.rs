@@ -2,14 +2,19 @@
 //! and any other server asks a worker.
 
 pub mod items;
+pub mod local_executor;
 pub mod messages;
-pub mod programs;
-pub mod read_check;
+pub mod read_list;
 pub mod room_wait;
 pub mod task_token;
 
 use grey_agent::OutputStream;
 use grey_core::AttemptId;
+
+/// A first frame to an attempt with this port only marks the attempt as entered. Servers take it from no client.
+pub const MARK_PORT: u16 = 0;
+/// The exit code of that request if the executor does not have the attempt.
+pub const NOT_MARKED: u8 = 1;
 
 /// An output stream of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -81,5 +81,5 @@ fn is_time_to_say(said: &Mutex<Option<Instant>>) -> bool {
 
 /// Whether the disk of a directory could hold this size if it were empty.
 pub fn could_hold(directory: &Path, size_bytes: u64) -> bool {
-    grey_store::total_bytes(directory).is_ok_and(|total_bytes| size_bytes <= total_bytes)
+    grey_disk::total_bytes(directory).is_ok_and(|total_bytes| size_bytes <= total_bytes)
 }

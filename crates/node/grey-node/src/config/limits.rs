@@ -2,8 +2,8 @@
 
 use grey_core::{SandboxLevel, TaskLimits, limits};
 use grey_document::{Section, words};
-use grey_exec::Allotment;
 use grey_io::units::size_bytes;
+use grey_machine::resources::Allotment;
 
 fn amount(section: &mut Section<'_>, name: &'static str, least: u64, most: u64) -> Option<u64> {
     let number = section.number(name)?;

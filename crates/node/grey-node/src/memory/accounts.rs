@@ -21,7 +21,8 @@ const BACKGROUND: u128 = u128::MAX - 1;
 
 /// The memory that this process may use.
 static PROCESS_BYTES: LazyLock<usize> = LazyLock::new(|| {
-    let machine = grey_exec::machine_resources(Path::new("/")).map_or(ASSUMED_BYTES, |all| all.memory_bytes);
+    let machine = grey_machine::resources::machine_resources(Path::new("/"))
+        .map_or(ASSUMED_BYTES, |all| all.memory_bytes);
     let limits =
         [Resource::As, Resource::Data].into_iter().filter_map(|resource| getrlimit(resource).current);
     usize::try_from(limits.fold(machine, u64::min)).unwrap_or(usize::MAX)

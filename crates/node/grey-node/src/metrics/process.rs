@@ -40,10 +40,10 @@ pub fn expose(exposition: &mut Exposition, data_dir: &Path) {
         "Maximum number of open file descriptors",
         soft.unwrap_or(u64::MAX),
     );
-    if let Ok(bytes) = grey_store::free_bytes(data_dir) {
+    if let Ok(bytes) = grey_disk::free_bytes(data_dir) {
         exposition.bytes("disk_free", "Free space on the disk of the data directory", bytes);
     }
-    if let Ok(bytes) = grey_store::total_bytes(data_dir) {
+    if let Ok(bytes) = grey_disk::total_bytes(data_dir) {
         exposition.bytes("disk_size", "Size of the disk of the data directory", bytes);
     }
 }

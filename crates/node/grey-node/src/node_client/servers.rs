@@ -12,7 +12,6 @@ use futures_util::stream::FuturesUnordered;
 use grey_agent::SecretValues;
 use grey_core::{AttemptId, BlobReference, InputDirectory, InputFile, Stage};
 use grey_proof::Digest;
-use grey_replica::StateHash;
 use grey_wire::{
     AuthorityRequest, CosignReply, CosignRequest, GatherRequest, KeepAuthorityRequest,
     NamedSecretsKeyRequest, NodePlaneClient, PartAddress, ReadPartRequest, ReceiptsReply, ReceiptsRequest,
@@ -284,7 +283,7 @@ impl Servers {
     }
 
     /// Hashes of a server's state; nothing where it does not answer.
-    pub async fn state_hashes(&self, place: &ServerPlace) -> Option<Vec<StateHash>> {
+    pub async fn state_hashes(&self, place: &ServerPlace) -> Option<Vec<(u64, Digest)>> {
         let mut client = self.to(place).await.ok()?;
         let answer = self.answered(place, client.state_hashes(StateHashesRequest {})).await.ok()?;
         let hash = |hash: grey_wire::StateHash| Some((hash.index, decode_digest(&hash.hash).ok()?));

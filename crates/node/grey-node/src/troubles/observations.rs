@@ -10,7 +10,7 @@ use crate::clock::wall_ms;
 const CERTIFICATE_WARNING_MS: u64 = 15 * 60_000;
 
 pub fn low_space(directory: &Path, margin_bytes: fn(u64) -> u64) -> Option<String> {
-    let (free, total) = (grey_store::free_bytes(directory).ok()?, grey_store::total_bytes(directory).ok()?);
+    let (free, total) = (grey_disk::free_bytes(directory).ok()?, grey_disk::total_bytes(directory).ok()?);
     (free < margin_bytes(total))
         .then(|| format!("only {} of {} MiB are free on its disk", free >> 20, total >> 20))
 }

@@ -171,8 +171,9 @@ fn write_line<T: serde::Serialize>(lines: &mut Vec<u8>, line: &T) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use grey_core::AuditLeaf;
+    use grey_disk::DirectoryDisk;
     use grey_server::audit::encode_leaf;
-    use grey_store::{DirectoryDisk, Storage, StorageOptions};
+    use grey_store::{Storage, StorageOptions};
 
     use super::*;
 

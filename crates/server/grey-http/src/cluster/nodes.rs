@@ -10,7 +10,7 @@ use grey_core::{
     Closure, Command, CordonNode, DeclareOff, NodeRole, NodeRow, NodeStanding, NodeVersion, Presence,
     SetNodeStanding, SetQuarantine, SetSpare, Worker, WorkerId,
 };
-use grey_exec::Restrictions;
+use grey_machine::restrictions::Restrictions;
 use grey_proof::Digest;
 use grey_replica::FollowerState;
 use grey_server::followers;

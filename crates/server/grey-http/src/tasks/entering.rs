@@ -9,8 +9,7 @@ use grey_core::{
     Ability, AttemptId, Command, ENTERING_LEVEL, ExecEvent, ForbiddenBy, Phase, RecordExec, State, TaskId,
     TenantId,
 };
-use grey_node::attempts::programs::{MARK_PORT, NOT_MARKED, attend};
-use grey_node::spawn::spawn_future;
+use grey_node::attempts::{MARK_PORT, NOT_MARKED};
 use grey_proof::Digest;
 use grey_server::auth::Principal;
 use grey_server::auth::person::Caller;
@@ -103,10 +102,8 @@ fn not_running(task: TaskId) -> Problem {
 /// The streams to the worker of an attempt. The worker does nothing before their first frame.
 async fn link(node: &Node, Held { attempt, worker, .. }: &Held) -> Result<Link, Problem> {
     let ((input, ours), (theirs, output)) = (channel(PIECES_WAITING), channel(PIECES_WAITING));
-    match (&node.programs, &node.remote_logs) {
-        (Some(executor), _) => {
-            spawn_future(attend(executor.clone(), *attempt, ours, theirs, core::future::pending()));
-        }
+    match (&node.executor, &node.remote_logs) {
+        (Some(executor), _) => executor.enter(*attempt, ours, theirs),
         (None, Some(streams)) if streams.exec(worker, *attempt, ours, theirs).await => {}
         (None, Some(_)) => {
             // A worker connects again after its restart, and after a change of the leader.

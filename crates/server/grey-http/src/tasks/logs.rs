@@ -180,8 +180,8 @@ async fn running(node: &Node, task: TaskId, stream: OutputStream) -> Result<Opti
     });
     let Some((epoch, worker)) = found.await? else { return Ok(None) };
     let id = StreamId { attempt: AttemptId { task, epoch }, stream };
-    let source = match (&node.process, &node.remote_logs) {
-        (Some(process), _) => process.tail(id.attempt, stream).map(Source::Here),
+    let source = match (&node.executor, &node.remote_logs) {
+        (Some(executor), _) => executor.tail(id.attempt, stream).map(Source::Here),
         (None, Some(streams)) => {
             // The worker may not have started the attempt yet, or may have finished it.
             let known = streams.read(&worker, id, 0, 0).await.is_ok_and(|read| read.is_some());

@@ -6,7 +6,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use grey_api::{ErrorCode, Problem, ReadPath, TaskReads};
 use grey_core::TaskId;
-use grey_node::attempts::read_check::with_read_list;
+use grey_node::attempts::read_list::with_read_list;
 use grey_server::node::Node;
 use grey_server::retention::Class;
 use grey_server::views;

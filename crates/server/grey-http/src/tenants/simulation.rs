@@ -13,13 +13,14 @@ use grey_core::{
     Command, Entry, SetPreemption, SetTenantQuota, StateLoader, TenantId, TenantOutlook, WorkerId,
     apply_entry,
 };
+use grey_disk::StoreError;
 use grey_io::suggest::closest_match;
 use grey_request::rejected;
 use grey_server::auth::Principal;
 use grey_server::node::Node;
 use grey_server::problems::unreadable;
 use grey_server::views::sharing::changed_preemption;
-use grey_store::{Frozen, StoreError};
+use grey_store::Frozen;
 
 use crate::reply::{Refusal, blocking, json, parse, whole};
 

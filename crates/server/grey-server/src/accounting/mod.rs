@@ -39,7 +39,7 @@ fn incomplete_before(records: &Records, period: Period) -> Option<u64> {
     Some(records.incomplete_until_ms()).filter(|horizon_ms| *horizon_ms > period.from_ms)
 }
 
-fn damaged(error: grey_store::StoreError) -> Problem {
+fn damaged(error: grey_disk::StoreError) -> Problem {
     unreadable(&error)
 }
 

@@ -1,8 +1,9 @@
 //! Reads audit records from their history.
 
 use grey_core::AuditLeaf;
+use grey_disk::StoreError;
 use grey_proof::AuditRecord;
-use grey_store::{AUDIT_RECORDS, HistoryReader, RecordKey, StoreError};
+use grey_store::{AUDIT_RECORDS, HistoryReader, RecordKey};
 
 /// Reads audit records in order.
 #[derive(Debug, Clone)]

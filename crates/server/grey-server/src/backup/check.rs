@@ -6,12 +6,13 @@ use std::io::BufReader;
 use std::path::Path;
 
 use grey_core::{StateLoader, WorkRow};
+use grey_disk::StoreError;
 use grey_node::blobs::item_lists;
 use grey_node::clock::wall_ms;
 use grey_node::credentials::Signing;
 use grey_node::error::NodeError;
 use grey_proof::{Digest, Envelope, RootClass, StreamDigest};
-use grey_store::{SnapshotFacts, SnapshotPart, SnapshotReader, StoreError};
+use grey_store::{SnapshotFacts, SnapshotPart, SnapshotReader};
 use serde::{Deserialize, Serialize};
 
 use super::shared_files::{Reading, SharedFiles};

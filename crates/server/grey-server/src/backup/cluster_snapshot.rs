@@ -7,10 +7,11 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use grey_api::Problem;
 use grey_core::{BlobReference, WorkRow};
+use grey_disk::StoreError;
 use grey_node::blobs::{Blobs, BlobsError, item_lists};
 use grey_node::clock::wall_ms;
 use grey_proof::Digest;
-use grey_store::{Frozen, RecordKey, SnapshotWriter, StoreError};
+use grey_store::{Frozen, RecordKey, SnapshotWriter};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::Receiver;
 

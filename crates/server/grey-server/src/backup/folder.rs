@@ -329,7 +329,7 @@ impl BackupDirectory {
     /// Fails if a backup on the data directory's disk would leave too little space for new work.
     fn must_leave_room(&self) -> Result<(), BackupError> {
         let least_bytes = self.floor_bytes.saturating_mul(2);
-        let free_bytes = grey_store::free_bytes(&self.path).map_err(NodeError::from)?;
+        let free_bytes = grey_disk::free_bytes(&self.path).map_err(NodeError::from)?;
         if free_bytes < least_bytes {
             return Err(BackupError::NoRoom {
                 place: self.path.display().to_string(),

@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_core::{Ability, AttemptResult, Content, NoteKind, ReadCheck, Reads, TaskSpec, UnixUser, Worker};
-use grey_exec::ReadList;
-use grey_exec::Reader;
-use grey_node::attempts::read_check::first_change;
+use grey_machine::reads::{ReadList, Reader};
 use grey_node::spawn::spawn_future;
 use tokio::runtime::Handle;
 
@@ -97,12 +95,12 @@ impl Question {
             let worker = workers.max_by_key(|worker| (checks(worker), worker.node == origin, worker.node))?;
             Some((checks(worker), reader_on(worker, &spec, state.user_of(tenant)), worker.node))
         });
-        let change = match (best.await.ok().flatten(), &node.programs, &node.remote_logs) {
+        let change = match (best.await.ok().flatten(), &node.executor, &node.remote_logs) {
             (Some((false, ..)), ..) if !is_search(&self.reads) => {
                 Some(Some("its workers are too old to check what that run read".to_owned()))
             }
             (Some((true, reader, _)), Some(executor), _) => {
-                Some(first_change(executor.clone(), &node.blobs, &self.reads.list, reader).await)
+                Some(executor.first_change(&node.blobs, &self.reads.list, reader).await)
             }
             (Some((true, reader, worker)), None, Some(workers)) => {
                 workers.check(&worker, &self.reads.list, &reader).await

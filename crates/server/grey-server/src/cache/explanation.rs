@@ -7,7 +7,7 @@ use grey_core::{
     CacheUse, Change, InputDifference, ProgramDifference, Selection, TaskId, TaskRange, Unusable,
     input_differences, input_role, option_as_variable, program_differences,
 };
-use grey_node::attempts::read_check::with_read_list;
+use grey_node::attempts::read_list::with_read_list;
 use grey_node::blobs::directories;
 use grey_proof::Digest;
 use grey_proof::provenance::{GivenInputs, Input, InputKind, ListedEntry, Program};

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use grey_disk::Disk;
 use grey_node::credentials::NodeCredentials;
 use grey_node::error::NodeError;
 use grey_node::files::write_new;
 use grey_node::membership::ServerPlace;
 use grey_node::node_client::Servers;
 use grey_node::spawn::spawn_blocking;
-use grey_store::{Disk, Restoring, SnapshotPart, SnapshotReader, StorageOptions};
+use grey_store::{Restoring, SnapshotPart, SnapshotReader, StorageOptions};
 use grey_wire::SnapshotRequest;
 use tokio::sync::mpsc::Receiver;
 
@@ -158,7 +159,7 @@ impl Read for Pieces {
 mod tests {
     use std::sync::Mutex;
 
-    use grey_store::DiskFile;
+    use grey_disk::DiskFile;
 
     use super::*;
 
@@ -214,7 +215,7 @@ mod tests {
     #[test]
     fn initial_sync_mark_is_visible_to_directory_disk() {
         let directory = tempfile::tempdir().unwrap();
-        let disk = grey_store::DirectoryDisk::open(directory.path()).unwrap();
+        let disk = grey_disk::DirectoryDisk::open(directory.path()).unwrap();
         assert!(!is_entering(&disk).unwrap());
         note(directory.path()).unwrap();
         assert!(is_entering(&disk).unwrap());

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
+use grey_disk::Disk;
 use grey_node::error::NodeError;
 use grey_node::membership::ServerPlace;
 use grey_node::node_client::Servers;
 use grey_node::spawn::spawn_blocking;
 use grey_replica::FetchedSnapshot;
-use grey_store::{Disk, Incoming};
+use grey_store::Incoming;
 use grey_wire::SnapshotRequest;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use grey_core::TaskId;
+use grey_disk::{DirectoryDisk, StoreError};
 use grey_proof::Digest;
-use grey_store::{CACHE_INDEX_FILE, CacheIndex, DirectoryDisk, StoreError};
+use grey_store::{CACHE_INDEX_FILE, CacheIndex};
 
 use super::records::Records;
 

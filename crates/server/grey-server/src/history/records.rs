@@ -11,8 +11,9 @@ use grey_core::{
     JobRecord, ListedOptions, LostAttempt, Outcome, ReportRecord, Retained, Series, SeriesRecord,
     StatementVersion, TaskId, TaskRange, VerdictLeaf,
 };
+use grey_disk::StoreError;
 use grey_proof::MAX_VERDICTS;
-use grey_store::{HistoryReader, Horizons, RecordKey, RecordKind, StoreError};
+use grey_store::{HistoryReader, Horizons, RecordKey, RecordKind};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -660,8 +661,9 @@ impl Records {
 #[cfg(test)]
 mod tests {
     use grey_core::{ComparedResult, Findings, SignedRoot, Verdict};
+    use grey_disk::DirectoryDisk;
     use grey_proof::Digest;
-    use grey_store::{DirectoryDisk, Storage, StorageOptions};
+    use grey_store::{Storage, StorageOptions};
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::Request;
 use grey_core::WebhookUrl;
-use grey_exec::is_machine_local;
+use grey_machine::addresses::is_machine_local;
 use grey_node::outbound::Outbound;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

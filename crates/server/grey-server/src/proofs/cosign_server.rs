@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use grey_disk::StoreError;
 use grey_node::credentials::Signing;
 use grey_proof::{Digest, SignedCheckpoint, log_root, stored_hash_count};
-use grey_store::{StoreError, TreeFile};
+use grey_store::TreeFile;
 use grey_wire::{CosignReply, CosignRequest, decode_digest};
 use tokio::sync::watch;
 use tonic::Status;

@@ -1,6 +1,7 @@
 //! Removes expired audit records, whole segments at a time.
 
-use grey_store::{HistoryCollector, StoreError};
+use grey_disk::StoreError;
+use grey_store::HistoryCollector;
 
 use super::stop::Stop;
 use crate::audit::decode_leaf;
@@ -86,9 +87,10 @@ mod tests {
     use std::sync::Arc;
 
     use grey_core::AuditLeaf;
+    use grey_disk::DirectoryDisk;
     use grey_proof::AuditRecord;
     use grey_replica::Checkpoint;
-    use grey_store::{DirectoryDisk, Storage, StorageOptions};
+    use grey_store::{Storage, StorageOptions};
 
     use super::*;
     use crate::audit::encode_leaf;

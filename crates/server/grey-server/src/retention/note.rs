@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{BlobReference, FlowRecord, Items, JobId, JobRecord, ReportRecord};
-use grey_store::{RecordKey, StoreError};
+use grey_disk::StoreError;
+use grey_store::RecordKey;
 use serde::{Deserialize, Serialize};
 
 use super::Cutoffs;

@@ -1,7 +1,7 @@
 //! The early end of a scan.
 
 use grey_blob::BlobError;
-use grey_store::StoreError;
+use grey_disk::StoreError;
 
 use crate::history_damage;
 

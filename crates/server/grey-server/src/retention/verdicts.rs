@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use grey_disk::StoreError;
 use grey_proof::Digest;
-use grey_store::{HistoryCollector, Rewritten, StoreError};
+use grey_store::{HistoryCollector, Rewritten};
 use serde::{Deserialize, Serialize};
 
 use crate::history::records::is_evidence;

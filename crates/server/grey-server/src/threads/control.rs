@@ -120,13 +120,13 @@ impl Control {
             if elapsed_ms > 0 {
                 self.last_elapse += Duration::from_millis(elapsed_ms);
                 self.server.set_wall_ms(wall_ms());
-                self.server.elapse(elapsed_ms)?;
+                self.server.elapse(elapsed_ms).map_err(NodeError::of_part)?;
             }
             while let Some(message) = next {
                 self.handle(message)?;
                 next = if turn.has_time() { messages.try_recv().ok() } else { None };
             }
-            self.server.flush()?;
+            self.server.flush().map_err(NodeError::of_part)?;
             self.act()?;
             if let Some(peers) = &mut self.wiring.peers {
                 peers.pump(&mut self.server);
@@ -211,13 +211,15 @@ impl Control {
                 Err(error)
                     if !matches!(error, ReplicaError::NotLeader { .. } | ReplicaError::NoSuccessor(_)) =>
                 {
-                    return Err(error.into());
+                    return Err(NodeError::of_part(error));
                 }
                 // A requester that has disconnected needs no answer.
                 answer => drop(reply.send(answer)),
             },
             Message::ReportChecked(report) => self.server.report_checked(*report),
-            Message::Persisted(number) => self.server.replica_mut().persisted(number)?,
+            Message::Persisted(number) => {
+                self.server.replica_mut().persisted(number).map_err(NodeError::of_part)?
+            }
             Message::Checkpointed(through) => {
                 self.server.replica_mut().checkpointed(through);
                 self.ended = self.stopping && self.checkpoint_requested;
@@ -227,7 +229,9 @@ impl Control {
                 self.server.replica_mut().request_checkpoint();
             }
             Message::AwaitFiles(servers) => self.server.awaiting_files = servers,
-            Message::Fetched(snapshot) => self.server.replica_mut().fetched(snapshot)?,
+            Message::Fetched(snapshot) => {
+                self.server.replica_mut().fetched(snapshot).map_err(NodeError::of_part)?
+            }
             Message::Failed(thread) => return Err(NodeError::ThreadEnded(thread)),
             Message::Stop => self.stopping = true,
         }
@@ -250,7 +254,7 @@ impl Control {
                 }
                 Ok(())
             }
-            Err(error) => Err(error.into()),
+            Err(error) => Err(NodeError::of_part(error)),
         }
     }
 
@@ -325,7 +329,7 @@ impl Control {
 
     /// Executes the replica's outputs.
     fn act(&mut self) -> Result<(), NodeError> {
-        for output in self.server.outputs()? {
+        for output in self.server.outputs().map_err(NodeError::of_part)? {
             let output = match output {
                 ServerOutput::Replica(output) => output,
                 ServerOutput::ToWorker { message, .. } => {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use grey_api::{ErrorCode, Problem};
 use grey_blob::Margins;
-use grey_store::StoreError;
+use grey_disk::StoreError;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
@@ -39,7 +39,7 @@ pub struct DiskRoom {
 impl DiskRoom {
     /// Measures the disk of a data directory, and allocates the reserve if there is room for it.
     pub fn new(directory: PathBuf) -> Result<DiskRoom, StoreError> {
-        let floor_bytes = disk_floor_bytes(grey_store::total_bytes(&directory)?);
+        let floor_bytes = disk_floor_bytes(grey_disk::total_bytes(&directory)?);
         let reserve = directory.join(RESERVE_FILE);
         // An earlier process may have left a reserve of another size.
         let holds_reserve = AtomicBool::new(reserve.exists());
@@ -58,7 +58,7 @@ impl DiskRoom {
 
     fn free_bytes(&self) -> u64 {
         // A disk that cannot be queried reports its error at the next write.
-        grey_store::free_bytes(&self.directory).unwrap_or(u64::MAX)
+        grey_disk::free_bytes(&self.directory).unwrap_or(u64::MAX)
     }
 
     /// The least free space with which new work is accepted.
@@ -75,7 +75,7 @@ impl DiskRoom {
     /// The reason to refuse new work, if there is one. Each call queries the file system, which takes about 1 µs.
     pub fn refusal(&self) -> Option<Problem> {
         let free = self.free_bytes();
-        if free >= self.floor_bytes && grey_store::lacks_inodes(&self.directory) {
+        if free >= self.floor_bytes && grey_disk::lacks_inodes(&self.directory) {
             let detail = format!("the disk of {} has no free inodes", self.directory.display());
             let problem = Problem::new(ErrorCode::DiskFull, detail);
             return Some(problem.hint("remove some files from that disk").retry_after_ms(5_000));

@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel};
 use std::thread::JoinHandle;
 
 use grey_core::NodeVersion;
+use grey_disk::Disk;
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::error::NodeError;
 use grey_node::membership::{FOUNDER, MembershipView, Role};
@@ -14,7 +15,7 @@ use grey_node::random::seed;
 use grey_node::spawn::spawn;
 use grey_proof::{Digest, VerifyingKey};
 use grey_replica::{Options, Replica, Server, ServerOptions};
-use grey_store::{Disk, HistoryCollector, LOG_FILE, Storage, StorageOptions};
+use grey_store::{HistoryCollector, LOG_FILE, Storage, StorageOptions};
 use tokio::sync::{Notify, watch};
 
 use super::control::{Control, Wiring};
@@ -136,11 +137,12 @@ pub fn start_server_threads(
         version: options.version,
     };
     let (checkpoint_index, is_first_start) = (recovered.checkpoint_index, recovered.last_index == 0);
-    let replica = Replica::new(&replica_options, recovered, Box::new(storage.log.reader()))?;
+    let replica = Replica::new(&replica_options, recovered, Box::new(storage.log.reader()))
+        .map_err(NodeError::of_part)?;
     if replica.state().meta().cluster.is_some_and(|cluster| cluster != options.cluster) {
         return Err(NodeError::ForeignKeys { directory: data_dir.display().to_string() });
     }
-    let server = Server::with_options(replica, options.behaviour)?;
+    let server = Server::with_options(replica, options.behaviour).map_err(NodeError::of_part)?;
     let (control, messages) = channel();
     let (worker, worker_messages) = channel();
     let (kept_sender, kept) = watch::channel(checkpoint_index);

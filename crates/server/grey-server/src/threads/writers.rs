@@ -6,11 +6,12 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use grey_core::Effect;
+use grey_disk::StoreError;
 use grey_node::error::NodeError;
 use grey_node::metrics::Meters;
 use grey_node::spawn::spawn;
 use grey_replica::PersistBatch;
-use grey_store::{Backfill, HistoryStorage, LogStore, StoreError};
+use grey_store::{Backfill, HistoryStorage, LogStore};
 use tokio::sync::watch;
 
 use crate::history::records::encoded;

@@ -2,8 +2,8 @@
 //! number of running tasks.
 
 use grey_core::{AttemptId, Devices, Phase, Resources, State, TaskId, TaskRange, TaskSpec, expected_wait_us};
+use grey_disk::StoreError;
 use grey_node::clock::wall_ms;
-use grey_store::StoreError;
 
 use super::quota::wait::waits_for_removal;
 use super::waiting_reason::closed_reason;

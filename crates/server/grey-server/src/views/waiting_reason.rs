@@ -6,7 +6,7 @@ use grey_core::{
     Ability, Exclusion, InputRole, Job, JobId, JobWait, NetworkObstacle, Presence, Resources, SandboxLevel,
     State, TaskId, TaskMount, TaskMounts, TaskSpec, Worker, WorkerHealth, WorkerId, amount, has_mount,
 };
-use grey_exec::Restrictions;
+use grey_machine::restrictions::Restrictions;
 use grey_node::attempts::room_wait::is_waiting_for_room;
 
 use super::{placement, quota};

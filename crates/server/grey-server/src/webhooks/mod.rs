@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use axum::http::{Request, StatusCode};
 use grey_core::WebhookUrl;
-use grey_exec::is_machine_local;
+use grey_machine::addresses::is_machine_local;
 use grey_node::config::WebhookHosts;
 use grey_node::outbound::Outbound;
 pub(crate) use signature::{SigningKey, form_of_secrets};

@@ -4,10 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use grey_disk::{Disk, DiskFile};
 use grey_replica::Checkpoint;
 use grey_store::{
-    AUDIT_RECORDS, Backfill, Disk, DiskFile, HistoryReader, RecordKey, RecordKind, Restoring, SnapshotPart,
-    SnapshotReader, SnapshotWriter, Storage, StorageOptions, clear,
+    AUDIT_RECORDS, Backfill, HistoryReader, RecordKey, RecordKind, Restoring, SnapshotPart, SnapshotReader,
+    SnapshotWriter, Storage, StorageOptions, clear,
 };
 
 use crate::support::ForgetfulDisk;

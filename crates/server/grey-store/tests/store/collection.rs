@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grey_disk::StoreError;
 use grey_proof::Digest;
 use grey_replica::{Checkpoint, LogEntry, LogEntryKind, Membership, PersistBatch};
-use grey_store::{Horizons, RecordKey, RecordKind, Rewritten, Storage, StorageOptions, StoreError};
+use grey_store::{Horizons, RecordKey, RecordKind, Rewritten, Storage, StorageOptions};
 
 use crate::support::{Choices, Fault, ForgetfulDisk};
 
@@ -184,7 +185,7 @@ fn a_segment_that_is_missing_and_was_not_removed_is_damage() {
         [("history-00000001.seg", "history-00000001.seg"), ("history.gone", "history-00000000.seg")]
     {
         let copy = disk.copy();
-        grey_store::Disk::remove(&copy, lost).unwrap();
+        grey_disk::Disk::remove(&copy, lost).unwrap();
         let error = Storage::open(Arc::new(copy), &OPTIONS).unwrap_err().to_string();
         assert!(error.contains(named) && error.contains("missing"), "{lost}: {error}");
     }
@@ -308,11 +309,11 @@ fn rewrite_on_a_full_disk_leaves_no_file() {
     let mut storage = open(&disk);
     append(&mut storage, 1..20, &mut Choices::new(1));
     checkpoint(&mut storage, 1).unwrap();
-    let (before, files) = (records(&storage), grey_store::Disk::list(&disk).unwrap());
+    let (before, files) = (records(&storage), grey_disk::Disk::list(&disk).unwrap());
     disk.set_fault(Some(Fault::Full(0)));
     let collector = storage.side.history.collector();
     assert!(collector.rewrite(before[&3].0, |key, value| Ok(redact(key, value))).is_err());
-    assert_eq!((records(&storage), grey_store::Disk::list(&disk).unwrap()), (before, files));
+    assert_eq!((records(&storage), grey_disk::Disk::list(&disk).unwrap()), (before, files));
 }
 
 #[test]

@@ -6,9 +6,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grey_disk::{DirectoryLock, Journal, StoreError};
 use grey_proof::Digest;
 use grey_replica::{Checkpoint, HardState, LogEntry, LogEntryKind, LogReader, Membership, PersistBatch};
-use grey_store::{DirectoryLock, Journal, RecordKey, RecordKind, Storage, StorageOptions, StoreError};
+use grey_store::{RecordKey, RecordKind, Storage, StorageOptions};
 
 use crate::support::{Choices, ForgetfulDisk};
 
@@ -131,7 +132,7 @@ fn task_output_is_never_taken_for_journal_change() {
     journal.change(vec![(2, Some(output))]).unwrap();
     drop(journal);
     // When a power cut loses the beginning of the change that has this output.
-    let medium = grey_store::Disk::open(&disk, "outbox.journal").unwrap();
+    let medium = grey_disk::Disk::open(&disk, "outbox.journal").unwrap();
     medium.write_at(before as u64, &[0; 24]).unwrap();
     // Then it counts as an interrupted change, and not as damage before another one.
     let journal = Journal::open(Arc::new(disk)).unwrap();
@@ -148,7 +149,7 @@ fn truncated_file_has_no_effect_or_error_names_it() {
         // An emptied file looks like one that was never written. Only the other files reveal the damage.
         for left in [length / 2, 0] {
             let cut = disk.copy();
-            grey_store::Disk::open(&cut, &name).unwrap().set_len(left as u64).unwrap();
+            grey_disk::Disk::open(&cut, &name).unwrap().set_len(left as u64).unwrap();
             let outcome = catch_unwind(AssertUnwindSafe(|| read(&cut)));
             let Ok(outcome) = outcome else { panic!("{name} cut to {left} bytes makes it panic") };
             match outcome {
@@ -169,14 +170,14 @@ fn lost_log_is_refused_before_the_first_checkpoint_also_without_the_mark_of_this
     for lost in [&["log.redb"][..], &["log.redb", "log.created"], &["log.redb", "state.redb", "tree.hashes"]]
     {
         let damaged = disk.copy();
-        lost.iter().for_each(|name| grey_store::Disk::remove(&damaged, name).unwrap());
+        lost.iter().for_each(|name| grey_disk::Disk::remove(&damaged, name).unwrap());
         for _ in 0..2 {
             assert!(matches!(open(&damaged), Err(StoreError::LostLog)), "{lost:?}");
         }
         grey_store::clear(&damaged).unwrap();
         open(&damaged).unwrap();
     }
-    grey_store::Disk::open(&disk, "log.redb").unwrap().set_len(0).unwrap();
+    grey_disk::Disk::open(&disk, "log.redb").unwrap().set_len(0).unwrap();
     assert!(matches!(open(&disk), Err(StoreError::LostLog)));
 }
 

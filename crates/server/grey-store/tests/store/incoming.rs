@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use grey_core::{Bootstrap, Command, Entry, Resources, State, TaskDefaults, TenantRecord};
+use grey_disk::{Disk, StoreError};
 use grey_proof::Digest;
 use grey_replica::{Checkpoint, HardState, Membership, PersistBatch, RaftSnapshot, StateRows};
-use grey_store::{
-    Disk, Incoming, IncomingPosition, SnapshotReader, SnapshotWriter, Storage, StorageOptions, StoreError,
-};
+use grey_store::{Incoming, IncomingPosition, SnapshotReader, SnapshotWriter, Storage, StorageOptions};
 
 use crate::support::{Choices, Fault, ForgetfulDisk};
 

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grey_disk::{Journal, StoreError};
 use grey_proof::Digest;
 use grey_replica::{
     Checkpoint, HardState, LogEntry, LogEntryKind, LogReader, Membership, PersistBatch, Recovered,
 };
-use grey_store::{
-    HistoryReader, Journal, RecordKey, RecordKind, Storage, StorageOptions, StoreError, TreeFile,
-};
+use grey_store::{HistoryReader, RecordKey, RecordKind, Storage, StorageOptions, TreeFile};
 
 use crate::support::{Choices, Fault, ForgetfulDisk};
 

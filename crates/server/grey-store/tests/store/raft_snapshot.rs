@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grey_disk::StoreError;
 use grey_proof::Digest;
 use grey_replica::{
     Checkpoint, HardState, LogEntry, LogEntryKind, Membership, PersistBatch, RaftSnapshot, Recovered,
@@ -10,7 +11,7 @@ use grey_replica::{
 };
 use grey_store::{
     Backfill, RecordKey, RecordKind, SnapshotFacts, SnapshotPart, SnapshotReader, SnapshotWriter, Storage,
-    StorageOptions, StoreError,
+    StorageOptions,
 };
 
 use crate::support::{Choices, Fault, ForgetfulDisk};

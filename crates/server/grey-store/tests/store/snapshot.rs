@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use grey_disk::{Disk, StoreError};
 use grey_proof::Digest;
 use grey_replica::{
     Checkpoint, HardState, LogEntry, LogEntryKind, LogReader, Membership, PersistBatch, Recovered,
 };
 use grey_store::{
-    Disk, RecordKey, RecordKind, Restoring, SnapshotPart, SnapshotReader, SnapshotWriter, Storage,
-    StorageOptions, StoreError,
+    RecordKey, RecordKind, Restoring, SnapshotPart, SnapshotReader, SnapshotWriter, Storage, StorageOptions,
 };
 
 use crate::support::{Choices, ForgetfulDisk};

@@ -58,7 +58,7 @@ pub(super) fn confine<'a>(
     let mut shown = execution.surroundings.clone();
     shown.directories.extend(cache.cloned());
     let common = surroundings::common(&shown, &plan.directory);
-    let sees = common.filter(|_| ground.shim_client.takes_prepared()).map_or(Sees::Own, Sees::Common);
+    let sees = common.map_or(Sees::Own, Sees::Common);
     // An account may have a group of the system, such as `users`. It gets that below, since this machine has named it.
     let mapped = account.map(|account| UnixUser::with_own_group(account.identity.user.uid));
     let (mut confinement, confined) = confiner
@@ -74,9 +74,6 @@ pub(super) fn confine<'a>(
         let mut mounts = execution.surroundings.directories.iter();
         let has_home = mounts.any(|mount| mount.writable && account.home.starts_with(&mount.place));
         show_account(account, &if has_home { account.home.clone() } else { plan.work() }, &mut confinement);
-    }
-    if !ground.shim_client.takes_devices() {
-        shown.devices.clear();
     }
     if confinement.prepared().is_none() {
         surroundings::add(&shown, &plan.directory, &mut confinement)

@@ -187,7 +187,7 @@ fn start_and_run(
     let mut plan = prepare::plan(ground.fence, execution, &directory)
         .map_err(|message| NotStarted::Ended(Outcome::Infrastructure, message))?;
     plan.is_watched = execution.spec.is_watched() && ground.shim_client.takes_watches();
-    plan.has_channel = execution.spec.options.channel.is_some() && ground.shim_client.takes_channels();
+    plan.has_channel = execution.spec.options.channel.is_some();
     ground.download_caches.purge(execution).map_err(|error| match error {
         CacheError::InUse => NotStarted::Ended(Outcome::InputRefused, error.to_string()),
         CacheError::Io(error) => NotStarted::failed("the download cache cannot be purged", error),
@@ -264,7 +264,7 @@ fn place_inputs(
 ) -> Result<(), NotStarted> {
     let placement = Placement {
         user,
-        may_mount: ground.fence == Fence::Namespaces && ground.shim_client.takes_layers(),
+        may_mount: ground.fence == Fence::Namespaces,
         work: ground.work,
         owner: directory_owner(execution).filter(|_| ground.fence.level() >= SandboxLevel::PidNamespace),
         is_stopped: &|| pending_control.stop_reason().is_some(),

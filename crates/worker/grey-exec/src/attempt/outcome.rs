@@ -14,7 +14,6 @@ use super::{Running, over_limit, stopped};
 use crate::directory::{KILLED_STRAGGLERS, REQUEUE, WORK};
 use crate::environment;
 use crate::guard::enter_sandbox::NETWORK_REFUSED;
-use crate::guard::secret_files::SECRETS_REFUSED;
 use crate::protocol::message::{End, Halted};
 use crate::protocol::plan::{NotStarted, Report, Stage};
 use crate::sandbox::spec::shared_memory_bytes;
@@ -227,9 +226,7 @@ impl Running<'_> {
             Stage::WorkDirectory => "the working directory cannot be entered",
             Stage::Process => "the first process cannot be prepared",
             Stage::Descendants => "the attempt's processes cannot be found",
-            Stage::Input if position == SECRETS_REFUSED => "the secrets cannot be placed in memory",
-            // The guard has done this for a worker of an earlier version.
-            Stage::Input => "an input cannot be placed in the working directory",
+            Stage::Secrets => "the secrets cannot be placed in memory",
         };
         format!("{what}: {error}")
     }

@@ -11,7 +11,8 @@ use super::distributed;
 use super::home::has_own_home;
 use crate::directory::{AttemptDirectory, HOME, OUT, REQUEUE, SECRETS, STATE, TEMPORARY, WORK};
 use crate::os::fence::Fence;
-use crate::protocol::plan::{Plan, PlannedSecret, SEARCH_PATH};
+use crate::protocol::plan::{Plan, PlannedSecret};
+use grey_machine::distribution::SEARCH_PATH;
 
 /// Variables that size the thread pools of joblib, Go and Rayon.
 const POOL_SIZES: [&str; 3] = ["LOKY_MAX_CPU_COUNT", "GOMAXPROCS", "RAYON_NUM_THREADS"];
@@ -35,7 +36,6 @@ pub(crate) fn plan(
         probe: false,
         directory: directory.path.clone(),
         stdin: execution.stdin.as_deref().map(absolute).transpose()?,
-        inputs: Vec::new(),
         command: spec.command.iter().map(|word| word.clone().into_bytes()).collect(),
         environment: environment(execution, &directory.path),
         is_watched: false,

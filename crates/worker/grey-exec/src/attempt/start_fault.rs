@@ -9,7 +9,6 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, StatVfsMountFlags};
 use rustix::io::Errno;
 
 use crate::guard::enter_sandbox::ROOT_REFUSED;
-use crate::guard::secret_files::SECRETS_REFUSED;
 use crate::protocol::plan::{NotStarted, Stage};
 
 /// How much of a program is read: a kernel reads as much for the interpreter.
@@ -129,7 +128,6 @@ pub(crate) fn is_fault_of_task(stage: Stage, error: i32, position: u64, has_tree
     let is_of_tree =
         has_trees && (is_clash || is_one_of(&[Errno::NOENT, Errno::LOOP, Errno::ROFS, Errno::ACCESS]));
     match stage {
-        Stage::Input => is_clash && position != SECRETS_REFUSED,
         Stage::Fence => (is_of_tree || is_one_of(&[Errno::NAMETOOLONG])) && position == ROOT_REFUSED,
         Stage::WorkDirectory => is_of_tree,
         _ => false,

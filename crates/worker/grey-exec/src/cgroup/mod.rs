@@ -19,7 +19,7 @@ use grey_proof::Digest;
 use hierarchy::Hierarchy;
 pub(crate) use hierarchy::PROCESSES;
 
-use crate::os::restrictions::Restrictions;
+use grey_machine::restrictions::Restrictions;
 
 /// The most groups that wait for another attempt.
 const SPARE_GROUPS: usize = 64;

@@ -123,17 +123,6 @@ fn enter_root(
 /// Gives a user the files of an attempt. The attempt's directory itself stays Grey's, with the captured output.
 fn hand_over(plan: &Plan, user: UnixUser, streams: [&OwnedFd; 2]) -> io::Result<()> {
     let (uid, gid) = (Some(Uid::from_raw(user.uid)), Some(Gid::from_raw(user.gid)));
-    let work = plan.work();
-    for input in &plan.inputs {
-        for place in input.path.ancestors().filter(|place| !place.as_os_str().is_empty()) {
-            match rustix::fs::chownat(CWD, work.join(place), uid, gid, rustix::fs::AtFlags::SYMLINK_NOFOLLOW)
-            {
-                // The mark of an empty directory is not copied.
-                Err(rustix::io::Errno::NOENT) => {}
-                given => given?,
-            }
-        }
-    }
     for name in [WORK, OUT, TEMPORARY] {
         rustix::fs::chown(plan.directory.join(name), uid, gid)?;
     }

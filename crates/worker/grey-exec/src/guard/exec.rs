@@ -184,10 +184,7 @@ impl<'a> Programs<'a> {
             environment.retain(|variable| !variable.starts_with(b"TERM="));
             environment.push([b"TERM=", kind.as_slice()].concat());
         }
-        Ok((
-            Plan { command, environment, inputs: Vec::new(), is_watched: false, ..self.plan.clone() },
-            has_terminal,
-        ))
+        Ok((Plan { command, environment, is_watched: false, ..self.plan.clone() }, has_terminal))
     }
 
     /// Reports the end of a program, if the process is one.

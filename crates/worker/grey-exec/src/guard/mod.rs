@@ -17,13 +17,12 @@ mod supervise;
 mod task_channel;
 mod terminal;
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use grey_proof::DIRECTORY_MARK;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
@@ -35,7 +34,7 @@ use crate::cgroup::handles::CgroupHandles;
 use crate::inputs::overlay::Layers;
 use crate::os::fence::Fence;
 use crate::os::system::{self, SingleThread};
-use crate::protocol::plan::{LENGTH_BYTES, PLAN_BYTES, Plan, PlannedInput, Report, Stage};
+use crate::protocol::plan::{LENGTH_BYTES, PLAN_BYTES, Plan, Report, Stage};
 use lease::{Lease, LeaseWatch, Slot};
 use task_channel::TaskChannel;
 
@@ -161,7 +160,6 @@ fn guard(
         if plan.probe { None } else { Some(lock(&plan.directory).map_err(Failure::at(Stage::Process))?) };
     let _cores =
         plan.allotment.as_ref().map(allotment::take_cores).transpose().map_err(Failure::at(Stage::Fence))?;
-    lay_inputs(channel, &plan)?;
     if fence == Fence::Namespaces && !plan.probe {
         Layers::of(&plan.directory).mount(thread, plan.propagation()).map_err(Failure::at(Stage::Process))?;
     }
@@ -243,29 +241,6 @@ fn lock(directory: &Path) -> io::Result<File> {
 
 fn open_stdin(plan: &Plan) -> io::Result<File> {
     File::open(plan.stdin.as_deref().unwrap_or(Path::new("/dev/null")))
-}
-
-/// Copies the input files of a plan. Only workers of 0.2.0 and before name any; later ones place them by themselves.
-fn lay_inputs(channel: &OwnedFd, plan: &Plan) -> Result<(), Failure> {
-    let work = plan.work();
-    for (input, position) in plan.inputs.iter().zip(0..) {
-        lay_input(channel, &work, input).map_err(|error| Failure { stage: Stage::Input, error, position })?;
-    }
-    Ok(())
-}
-
-fn lay_input(channel: &OwnedFd, work: &Path, input: &PlannedInput) -> io::Result<()> {
-    let path = work.join(&input.path);
-    if let Some(parent) = path.parent() {
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
-    }
-    let source = File::open(&input.source)?;
-    if path.file_name().is_some_and(|name| name == DIRECTORY_MARK) && source.metadata()?.len() == 0 {
-        return Ok(());
-    }
-    let mode = if input.executable { 0o700 } else { 0o600 };
-    let target = OpenOptions::new().write(true).create_new(true).mode(mode).open(&path)?;
-    copy(channel, source, target)
 }
 
 fn copy(channel: &OwnedFd, mut source: File, mut target: File) -> io::Result<()> {

@@ -14,10 +14,11 @@ use rustix::process::{Pid, Resource, Rlimit, Signal};
 use super::{Opened, enter_sandbox};
 use crate::os::fence::Fence;
 use crate::os::system::{self, Forked, SingleThread};
-use crate::protocol::plan::{NotStarted, Plan, ResourceCaps, SEARCH_PATH, Stage};
+use crate::protocol::plan::{NotStarted, Plan, ResourceCaps, Stage};
 use crate::reads::tracer::Tracer;
 use crate::sandbox::privileges;
 use crate::sandbox::spec::Entry;
+use grey_machine::distribution::SEARCH_PATH;
 
 /// The interpreter of scripts that name none.
 const SHELL: &CStr = c"/bin/sh";

@@ -17,8 +17,6 @@ use crate::directory::SECRETS;
 use crate::os::fence::Fence;
 use crate::protocol::plan::{Plan, PlannedSecret, Stage};
 
-/// The position that a failure reports instead of the position of an input file.
-pub(crate) const SECRETS_REFUSED: u64 = u64::MAX;
 const FILE_MODE: u32 = 0o400;
 const DIRECTORY_MODE: u32 = 0o500;
 
@@ -41,7 +39,7 @@ pub(crate) fn place(fence: Fence, plan: &Plan) -> Result<Placed, Failure> {
         }
     });
     let placed = placed.map(|files| Placed { _files: files });
-    placed.map_err(|error| Failure { stage: Stage::Input, error, position: SECRETS_REFUSED })
+    placed.map_err(Failure::at(Stage::Secrets))
 }
 
 /// Mounts a file system in memory over the directory. Only the mount namespace of the attempt has it.

@@ -21,7 +21,7 @@ use crate::reading::{digest_of, open};
 
 /// The most bytes of the file that are read.
 const MAX_BYTES: u64 = 1 << 30;
-/// The start of the file. A released worker writes only marks.
+/// The start of the file.
 const MAGIC: &[u8] = b"inputs 2";
 /// The longest wait for the next tick of the file system's clock, and the interval between 2 checks.
 const TICK_TIMEOUT: Duration = Duration::from_millis(20);
@@ -216,12 +216,8 @@ impl Baseline {
             // An input that is missing here only counts as changed.
             drop(File::from(file).take(MAX_BYTES).read_to_end(&mut bytes));
         }
-        let mut records: Vec<Record> = match bytes.strip_prefix(MAGIC) {
-            Some(records) => records.as_chunks().0.iter().filter_map(Record::decode).collect(),
-            None => {
-                bytes.as_chunks().0.iter().map(|mark| Record { mark: *mark, ..Record::default() }).collect()
-            }
-        };
+        let encoded = bytes.strip_prefix(MAGIC).unwrap_or_default();
+        let mut records: Vec<Record> = encoded.as_chunks().0.iter().filter_map(Record::decode).collect();
         records.sort_unstable_by_key(|record| record.mark);
         Baseline { records, reliable_before_ns, layers: Layers::of(&attempt.path) }
     }

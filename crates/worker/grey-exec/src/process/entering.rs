@@ -22,9 +22,9 @@ impl ProcessExecutor {
     /// whether that succeeded. The program ends with the attempt, and when the streams are dropped.
     ///
     /// # Errors
-    /// When the attempt does not run here, began under an earlier version, or the machine lacks a resource.
+    /// When the attempt does not run here, or the machine lacks a resource.
     pub fn exec(&self, attempt: AttemptId, order: &ExecOrder) -> io::Result<ExecStreams> {
-        exec::start(self.enter(attempt, ShimClient::takes_programs)?, attempt, order)
+        exec::start(self.enter(attempt)?, attempt, order)
     }
 
     /// Asks for sockets in the network of a running attempt. The returned reports bring them.
@@ -32,7 +32,7 @@ impl ProcessExecutor {
     /// # Errors
     /// As [`ProcessExecutor::exec`].
     pub fn sockets(&self, attempt: AttemptId) -> io::Result<SocketReports> {
-        SocketReports::ask(self.enter(attempt, ShimClient::takes_sockets)?, attempt)
+        SocketReports::ask(self.enter(attempt)?, attempt)
     }
 
     /// Connects to the channel of a running attempt. Returns the pipe to it and the one from it, which do not block. The
@@ -41,7 +41,7 @@ impl ProcessExecutor {
     /// # Errors
     /// As [`ProcessExecutor::exec`].
     pub fn connect_to_channel(&self, attempt: AttemptId) -> io::Result<(OwnedFd, OwnedFd)> {
-        self.must_run(attempt, ShimClient::takes_channels)?;
+        self.must_run(attempt)?;
         let pipe = || rustix::pipe::pipe_with(PipeFlags::CLOEXEC);
         let ((their_input, input), (output, their_output)) = (pipe()?, pipe()?);
         for end in [&input, &output] {
@@ -70,18 +70,15 @@ impl ProcessExecutor {
     }
 
     /// Marks a running attempt, and only then returns the way to its guard.
-    fn enter(&self, attempt: AttemptId, is_understood: fn(&ShimClient) -> bool) -> io::Result<&ShimClient> {
-        self.must_run(attempt, is_understood)?;
+    fn enter(&self, attempt: AttemptId) -> io::Result<&ShimClient> {
+        self.must_run(attempt)?;
         self.mark_entered(attempt)?.then_some(&self.shared.shim_client).ok_or_else(not_running)
     }
 
-    /// Refuses a request about an attempt that does not run, or whose guard does not understand it.
-    fn must_run(&self, attempt: AttemptId, is_understood: fn(&ShimClient) -> bool) -> io::Result<()> {
+    /// Refuses a request about an attempt that does not run.
+    fn must_run(&self, attempt: AttemptId) -> io::Result<()> {
         if !self.shared.state().running.contains_key(&attempt) {
             return Err(not_running());
-        }
-        if !is_understood(&self.shared.shim_client) {
-            return Err(io::Error::other("the attempt began under an earlier version of Grey"));
         }
         Ok(())
     }

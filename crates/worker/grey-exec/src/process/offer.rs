@@ -5,10 +5,10 @@ use rustix::thread::CapabilitySet;
 
 use crate::attempt::limits::Limits;
 use crate::cgroup::Unenforceable;
-use crate::os::restrictions::{Restrictions, own_capabilities};
 use crate::separation::Submitters;
 use crate::shim_client::ShimClient;
 use crate::trial::Tried;
+use grey_machine::restrictions::{Restrictions, own_capabilities};
 
 /// A sentence about each part of the isolation: `Ok` if it works, and otherwise the reason.
 pub(super) fn findings(
@@ -38,12 +38,10 @@ pub(super) fn findings(
         )),
         Err(why) => Err(format!("The level `limits` cannot be enforced: {why}.")),
     });
-    findings.push(match tried.full.get() {
-        Some(Ok(confiner)) => Ok(confiner.description()),
-        Some(Err(why)) => Err(format!("The level `full` cannot be enforced: {why}.")),
-        None => Err("The level `full` can be enforced once the tasks of the previous version have finished."
-            .to_owned()),
-    });
+    findings.extend(tried.full.get().map(|full| match full {
+        Ok(confiner) => Ok(confiner.description()),
+        Err(why) => Err(format!("The level `full` cannot be enforced: {why}.")),
+    }));
     if tried.confiner().is_some_and(|confiner| confiner.switches_users())
         && !own_capabilities().contains(CapabilitySet::SYS_PTRACE)
     {
@@ -68,7 +66,7 @@ pub(super) fn findings(
     findings
 }
 
-/// The abilities of this machine. Each task option also needs support by the shim.
+/// The abilities of this machine.
 pub(super) fn abilities(
     shim_client: &ShimClient,
     limits: &Result<Limits, Unenforceable>,
@@ -87,31 +85,20 @@ pub(super) fn abilities(
     let separator = tried.separator(submitters);
     let is_full = matches!(confiner.get(), Some(Ok(_)));
     let is_supported = |ability: &Ability| match ability {
-        Ability::FullIsolation => is_full,
+        Ability::FullIsolation | Ability::Mounts => is_full,
         Ability::User => {
             let at_full = matches!(confiner.get(), Some(Ok(confiner)) if confiner.switches_users());
             let when_separated = matches!(separator, Ok(Some(separator)) if separator.switches_users());
-            shim_client.takes_users() && (at_full || when_separated)
+            at_full || when_separated
         }
         Ability::Separated => separator.is_ok(),
         Ability::ClosedNetwork => matches!(closed_network.get(), Some(Ok(()))),
         Ability::GatewayNetwork => matches!(gateway_network.get(), Some(Ok(()))),
         Ability::RunAs => matches!(mapped_users.get(), Some(Ok(()))),
-        Ability::Mounts => is_full && shim_client.takes_mounts(),
         Ability::Internet => matches!(internet.get(), Some(Ok(()))),
-        Ability::HostNetwork => shim_client.takes_networks(),
         Ability::Trees => matches!(images.get(), Some(Ok(()))),
-        Ability::Limits => {
-            let is_known = |limits: &Limits| limits.core_locks.is_none() || shim_client.takes_allotments();
-            shim_client.takes_limits() && limits.as_ref().is_ok_and(is_known)
-        }
-        Ability::Secrets | Ability::ApiAccess => shim_client.takes_secrets(),
-        Ability::ArrayPart => true,
-        Ability::DownloadCache => shim_client.takes_mounts(),
-        Ability::Workdir => shim_client.takes_workdirs(),
-        Ability::EnvironmentLayers => shim_client.takes_environments(),
-        Ability::Warning => shim_client.takes_warnings(),
-        _ => shim_client.takes_grace(),
+        Ability::Limits => limits.is_ok(),
+        _ => true,
     };
     let not_full = confiner.get().and_then(|confiner| confiner.as_ref().err());
     let no_internet = internet.get().and_then(|internet| internet.as_ref().err());
@@ -121,13 +108,10 @@ pub(super) fn abilities(
         .with(limits.as_ref().err().map(|why| Ability::NoLimits(why.obstacle)))
         .with(not_full.map(|why| Ability::NoFullIsolation(why.obstacle)))
         .with(no_internet.map(|why| Ability::NoInternet(why.obstacle)))
-        .with(shim_client.takes_programs().then_some(Ability::Exec))
-        .with(shim_client.takes_sockets().then_some(Ability::Port))
-        .with(shim_client.takes_grace().then_some(Ability::TrackEntering))
-        .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Tolerance))
-        .with((shim_client.outlives() && shim_client.takes_tolerances()).then_some(Ability::Return))
-        .with(shim_client.takes_grace().then_some(Ability::Interruption))
-        .with(shim_client.takes_interrupts().then_some(Ability::KeyboardInterrupt))
+        .with([Ability::Exec, Ability::Port, Ability::TrackEntering])
+        .with([Ability::Interruption, Ability::KeyboardInterrupt])
+        .with(shim_client.outlives().then_some(Ability::Tolerance))
+        .with(shim_client.outlives().then_some(Ability::Return))
         .with(matches!(separator, Ok(None)).then_some(Ability::TrustsSubmitters))
         .with([Ability::Samples, Ability::Notes])
         .with([Ability::Architecture(Architecture::named(std::env::consts::ARCH))])

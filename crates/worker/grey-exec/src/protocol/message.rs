@@ -112,24 +112,22 @@ pub(crate) enum ToShim {
     Ping,
     /// The worker leaves. A shim without attempts exits.
     End,
-    /// Set an attempt's time between SIGTERM and SIGKILL, in milliseconds. Only for a shim that lists [`GRACE_TAG`].
+    /// Set an attempt's time between SIGTERM and SIGKILL, in milliseconds.
     Grace(AttemptId, u64),
-    /// Start a program inside of an attempt, with [`EXEC_DESCRIPTORS`]. Only for a shim that lists [`EXEC_TAG`].
+    /// Start a program inside of an attempt, with [`EXEC_DESCRIPTORS`].
     Exec(AttemptId),
-    /// Send sockets of an attempt's network over the socket that comes along. Only for a shim that lists
-    /// [`SOCKETS_TAG`].
+    /// Send sockets of an attempt's network over the socket that comes along.
     Sockets(AttemptId),
-    /// Pass the 2 pipes that come along to an attempt's channel. Only for a shim that lists [`CONNECTION_TAG`].
+    /// Pass the 2 pipes that come along to an attempt's channel.
     Connection(AttemptId),
     /// Remove the worker's cgroups when you exit without a worker. A file with their directories comes along,
-    /// each ended by a NUL byte. Only for a shim that lists [`GROUPS_TAG`].
+    /// each ended by a NUL byte.
     Groups,
     /// Let an attempt outlive the lease, and store its output while no worker does, up to its output limit in bytes.
-    /// Only for a shim that lists [`TOLERATE_TAG`].
     Tolerate(AttemptId, Tolerance, u64),
-    /// Send an attempt a signal before its timeout. Only for a shim that lists [`WARN_TAG`].
+    /// Send an attempt a signal before its timeout.
     Warn(AttemptId, TimeoutWarning),
-    /// Cancel an attempt with `SIGINT`. Only for a shim that lists [`INTERRUPT_TAG`].
+    /// Cancel an attempt with `SIGINT`.
     KeyboardInterrupt(AttemptId),
 }
 
@@ -153,86 +151,32 @@ pub(crate) enum FromShim {
 /// The tag of the first message of both sides.
 const HELLO: u8 = b'H';
 /// The tag of [`ToShim::Grace`].
-pub(crate) const GRACE_TAG: u8 = b'G';
+const GRACE_TAG: u8 = b'G';
 /// The tag of [`ToShim::Exec`].
-pub(crate) const EXEC_TAG: u8 = b'N';
+const EXEC_TAG: u8 = b'N';
 /// The tag of [`ToShim::Sockets`].
-pub(crate) const SOCKETS_TAG: u8 = b'C';
+const SOCKETS_TAG: u8 = b'C';
 /// The tag of [`ToShim::Connection`].
-pub(crate) const CONNECTION_TAG: u8 = b'J';
+const CONNECTION_TAG: u8 = b'J';
 /// The tag of [`ToShim::Groups`].
-pub(crate) const GROUPS_TAG: u8 = b'W';
+const GROUPS_TAG: u8 = b'W';
 /// The tag of [`ToShim::Tolerate`].
-pub(crate) const TOLERATE_TAG: u8 = b'O';
-/// Not a message: a shim that lists this tag has guards that enforce the limits behind a plan.
-pub(crate) const LIMITS_TAG: u8 = b'l';
-/// Not a message: a shim that lists this tag has guards that give tasks the private surroundings behind a plan.
-pub(crate) const FULL_TAG: u8 = b'f';
-/// Not a message: a shim that lists this tag has guards that place the secrets in a plan.
-pub(crate) const SECRETS_TAG: u8 = b'k';
-/// Not a message: a shim that lists this tag has guards that share directories of the machine with tasks.
-pub(crate) const MOUNTS_TAG: u8 = b'm';
-/// Not a message: a shim that lists this tag has guards that give tasks the network behind these surroundings.
-pub(crate) const NETWORK_TAG: u8 = b'n';
-/// Not a message: a shim that lists this tag has guards that give tasks the files of a container image.
-pub(crate) const IMAGES_TAG: u8 = b'i';
-/// Not a message: a shim that lists this tag has guards that give tasks device nodes.
-pub(crate) const DEVICES_TAG: u8 = b'd';
-/// Not a message: a shim that lists this tag has guards that enter a root file system which the worker has prepared.
-pub(crate) const PREPARED_TAG: u8 = b'p';
-/// Listed by a shim whose guards mount the layers of an attempt's directory.
-pub(crate) const LAYERS_TAG: u8 = b'y';
+const TOLERATE_TAG: u8 = b'O';
 /// The tag of [`ToShim::Warn`].
-pub(crate) const WARN_TAG: u8 = b'A';
+const WARN_TAG: u8 = b'A';
 /// The tag of [`ToShim::KeyboardInterrupt`].
-pub(crate) const INTERRUPT_TAG: u8 = b'I';
+const INTERRUPT_TAG: u8 = b'I';
 
-/// Listed by a shim whose guards start a program in the working directory of its plan.
-pub(crate) const WORKDIR_TAG: u8 = b'w';
-/// Listed by a shim whose guards watch the paths that a task uses.
-pub(crate) const WATCH_TAG: u8 = b'v';
 /// Listed by a shim whose guards also watch the files of the distribution, at every isolation level.
 pub(crate) const WATCH_ALL_TAG: u8 = b'z';
-/// Listed by a shim whose guards take a group beside the user, and expect that attempts share users.
-pub(crate) const USERS_TAG: u8 = b'u';
-/// Listed by a shim whose guards take the layers of an environment.
-pub(crate) const ENVIRONMENT_TAG: u8 = b'e';
-/// Listed by a shim whose guards run a task as a mapped user.
-pub(crate) const LOGIN_TAG: u8 = b'r';
-/// Listed by a shim whose guards keep a task to its own cores and devices.
-pub(crate) const ALLOTMENT_TAG: u8 = b'a';
 /// Listed by a shim whose guards separate tasks, and hold them to a network rule below the level `full`.
 pub(crate) const SEPARATION_TAG: u8 = b'b';
 
-/// Tags of the messages that this version's shim accepts beyond those of [`PROTOCOL`]. The shim lists them in a file
-/// that it sends with its first message. A shim that sends no file accepts none.
-pub(crate) const ADDED_TAGS: &[u8] = &[
-    GRACE_TAG,
-    LIMITS_TAG,
-    FULL_TAG,
-    SECRETS_TAG,
-    MOUNTS_TAG,
-    NETWORK_TAG,
-    IMAGES_TAG,
-    DEVICES_TAG,
-    EXEC_TAG,
-    PREPARED_TAG,
-    TOLERATE_TAG,
-    SOCKETS_TAG,
-    GROUPS_TAG,
-    LAYERS_TAG,
-    WARN_TAG,
-    WORKDIR_TAG,
-    WATCH_TAG,
-    WATCH_ALL_TAG,
-    USERS_TAG,
-    CONNECTION_TAG,
-    ENVIRONMENT_TAG,
-    LOGIN_TAG,
-    INTERRUPT_TAG,
-    ALLOTMENT_TAG,
-    SEPARATION_TAG,
-];
+/// The tags that every shim since 0.5.0 lists. Capital letters are messages, and the others are parts of a plan.
+pub(crate) const REQUIRED_TAGS: &[u8] = b"GlfkmnidNpOCWyAwvuJerIa";
+/// The additions to [`PROTOCOL`] that this version's shim understands. The shim lists them in a file that it sends with
+/// its first message. A worker of 0.5.0 looks for each of the [`REQUIRED_TAGS`], so they stay.
+pub(crate) const ADDED_TAGS: &[u8] = b"GlfkmnidNpOCWyAwvuJerIazb";
 
 struct Writer(Vec<u8>);
 
@@ -485,6 +429,12 @@ mod tests {
             assert!((0..bytes.len()).all(|end| FromShim::decode(&bytes[..end]).is_none()), "{message:?}");
             assert_eq!(FromShim::decode(&[&bytes[..], b"x"].concat()), None);
         }
+    }
+
+    #[test]
+    fn shim_lists_the_tags_of_the_last_release_and_its_own() {
+        assert_eq!(REQUIRED_TAGS.len(), 23);
+        assert_eq!(ADDED_TAGS, [REQUIRED_TAGS, &[WATCH_ALL_TAG, SEPARATION_TAG]].concat());
     }
 
     /// A change of these bytes requires a higher [`PROTOCOL`], because a shim may have an earlier version than its

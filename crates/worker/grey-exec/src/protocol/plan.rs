@@ -24,9 +24,7 @@ use crate::user::{Identity, Login};
 pub(crate) const LAUNCH_ARGUMENT: &str = "__grey-launch";
 /// The environment variable with the soft descriptor limit of tasks, if the worker has raised its own.
 pub(crate) const DESCRIPTORS_VARIABLE: &str = grey_variables::TASK_DESCRIPTORS;
-/// The search path for programs, unless the task sets its own.
-pub(crate) const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// The most bytes of an encoded plan: command, environment and the paths of every input fit several times.
+/// The most bytes of an encoded plan: its command and environment fit several times.
 pub(crate) const PLAN_BYTES: usize = 16 * 1024 * 1024;
 /// The length of a plan's length, in bytes.
 pub(crate) const LENGTH_BYTES: usize = 4;
@@ -58,28 +56,14 @@ const OWN_FILES_MARK: [u8; 4] = [0xec; 4];
 const OWN_NETWORK_MARK: [u8; 4] = [0xeb; 4];
 /// With the number of a signal added, asks a guard whose task runs to send it to the main process.
 pub(crate) const CONTROL_SIGNAL: u8 = 0x80;
-/// Asks a guard whose task runs for another program inside of the attempt, with its descriptors. Only for a shim that
-/// lists [`crate::protocol::message::EXEC_TAG`].
+/// Asks a guard whose task runs for another program inside of the attempt, with its descriptors.
 pub(crate) const CONTROL_EXEC: u8 = b'X';
-/// Asks a guard whose task runs for sockets of its network. Only for a shim that lists
-/// [`crate::protocol::message::SOCKETS_TAG`].
+/// Asks a guard whose task runs for sockets of its network.
 pub(crate) const CONTROL_SOCKETS: u8 = b'C';
 /// Asks a guard whose task runs to pass a connection on to the task's channel.
 pub(crate) const CONTROL_CONNECTION: u8 = b'J';
 
-const _: () =
-    assert!(PLAN_BYTES > 4 * (grey_core::limits::COMMAND_BYTES * 2 + grey_core::limits::INPUT_FILES * 2_048));
-
-/// One file to copy into the working directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct PlannedInput {
-    /// The path of the content; absolute.
-    pub(crate) source: PathBuf,
-    /// The target, below the working directory.
-    pub(crate) path: PathBuf,
-    /// Whether the owner may execute it.
-    pub(crate) executable: bool,
-}
+const _: () = assert!(PLAN_BYTES > 4 * 2 * grey_core::limits::COMMAND_BYTES);
 
 /// The version that a task sees of a file of the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,8 +85,7 @@ impl fmt::Debug for PlannedSecret {
     }
 }
 
-/// The limits of an attempt. They follow a plan, and shims that do not list [`crate::protocol::message::LIMITS_TAG`]
-/// refuse them.
+/// The limits of an attempt. They follow a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ResourceCaps {
     /// The files to which the first process writes `0` to enter its cgroups.
@@ -187,7 +170,6 @@ pub(crate) struct Plan {
     pub(crate) directory: PathBuf,
     /// Standard input; the null device without it.
     pub(crate) stdin: Option<PathBuf>,
-    pub(crate) inputs: Vec<PlannedInput>,
     /// Program and arguments.
     pub(crate) command: Vec<Vec<u8>>,
     /// The whole environment, each `NAME=value`.
@@ -197,23 +179,19 @@ pub(crate) struct Plan {
     pub(crate) has_own_network: bool,
     pub(crate) own_files: Vec<OwnFile>,
     pub(crate) separation: Option<Separation>,
-    /// Shims that do not list [`crate::protocol::message::ALLOTMENT_TAG`] refuse it.
+    /// The cores and devices to which the task is kept.
     pub(crate) allotment: Option<Allotment>,
-    /// The mapped user of the task. Shims that do not list [`crate::protocol::message::LOGIN_TAG`] refuse it.
+    /// The mapped user of the task.
     pub(crate) login: Option<Login>,
-    /// The layers of the task's environment below the isolation level `full`, without symlinks in their paths. Shims
-    /// that do not list [`crate::protocol::message::ENVIRONMENT_TAG`] refuse them.
+    /// The layers of the task's environment below the isolation level `full`, without symlinks in their paths.
     pub(crate) layers: Vec<PathBuf>,
-    /// Whether a tracer notes the paths that the task uses. Shims that do not list
-    /// [`crate::protocol::message::WATCH_TAG`] refuse it.
+    /// Whether a tracer notes the paths that the task uses.
     pub(crate) is_watched: bool,
-    /// Whether standard input is the task's channel. Shims that do not list
-    /// [`crate::protocol::message::CONNECTION_TAG`] refuse it.
+    /// Whether standard input is the task's channel.
     pub(crate) has_channel: bool,
-    /// The directory in which the program starts, relative to [`Plan::work`]. Shims that do not list
-    /// [`crate::protocol::message::WORKDIR_TAG`] refuse it.
+    /// The directory in which the program starts, relative to [`Plan::work`].
     pub(crate) workdir: Option<PathBuf>,
-    /// The files with secrets. Shims that do not list [`crate::protocol::message::SECRETS_TAG`] refuse them.
+    /// The files with secrets.
     pub(crate) secrets: Vec<PlannedSecret>,
     /// The limits of the isolation level `limits`. A plan without them ends before.
     pub(crate) resource_caps: Option<ResourceCaps>,
@@ -231,12 +209,8 @@ impl Plan {
         bytes.push(u8::from(self.probe));
         put(&mut bytes, self.directory.as_os_str().as_bytes());
         put(&mut bytes, self.stdin.as_deref().map_or(&[], |path| path.as_os_str().as_bytes()));
-        put_length(&mut bytes, self.inputs.len());
-        for input in &self.inputs {
-            put(&mut bytes, input.source.as_os_str().as_bytes());
-            put(&mut bytes, input.path.as_os_str().as_bytes());
-            bytes.push(u8::from(input.executable));
-        }
+        // The format has a list of input files here. It stays empty, because the worker places them.
+        put_length(&mut bytes, 0);
         for list in [&self.command, &self.environment] {
             put_length(&mut bytes, list.len());
             list.iter().for_each(|item| put(&mut bytes, item));
@@ -310,13 +284,7 @@ impl Plan {
         let probe = take_byte(&mut rest)? != 0;
         let directory = path(take(&mut rest)?);
         let stdin = Some(take(&mut rest)?).filter(|bytes| !bytes.is_empty()).map(path);
-        let inputs = take_list(&mut rest, |rest| {
-            Some(PlannedInput {
-                source: path(take(rest)?),
-                path: path(take(rest)?),
-                executable: take_byte(rest)? != 0,
-            })
-        })?;
+        take_list(&mut rest, |_| None::<()>)?;
         let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let own_network = take_marked(&mut rest, OWN_NETWORK_MARK, |rest| {
@@ -352,7 +320,6 @@ impl Plan {
             probe,
             directory,
             stdin,
-            inputs,
             command,
             environment,
             has_own_network,
@@ -471,8 +438,8 @@ pub(crate) enum Stage {
     Plan,
     /// Making the namespaces or becoming the reaper of orphans.
     Fence,
-    /// Copying the input file whose position is reported.
-    Input,
+    /// Placing the files with secrets.
+    Secrets,
     /// Opening standard input.
     Stdin,
     /// Entering the working directory.
@@ -486,7 +453,7 @@ pub(crate) enum Stage {
 const STAGES: [Stage; 7] = [
     Stage::Plan,
     Stage::Fence,
-    Stage::Input,
+    Stage::Secrets,
     Stage::Stdin,
     Stage::WorkDirectory,
     Stage::Process,
@@ -617,11 +584,6 @@ mod tests {
             probe: false,
             directory: PathBuf::from("/w/t1-e2"),
             stdin: Some(PathBuf::from("/blobs/a")),
-            inputs: vec![PlannedInput {
-                source: PathBuf::from("/blobs/b"),
-                path: PathBuf::from("in/ü"),
-                executable: true,
-            }],
             command: vec![b"sh".to_vec(), b"\xff".to_vec()],
             environment: vec![b"A=".to_vec()],
             secrets: Vec::new(),

@@ -2,8 +2,8 @@
 
 use libc::{c_long, sock_filter};
 
-use super::state::Access;
 use crate::sandbox::seccomp::{FIRST_ARGUMENT, Rule, allow, compare, filter_of, load, operation, refuse};
+use grey_machine::reads::state::Access;
 
 /// The same number on every architecture. `libc` lacks it for some.
 const SYS_FCHMODAT2: c_long = 452;

@@ -12,14 +12,14 @@ use grey_core::{Content, Reads};
 use grey_files::{Stamp, read_stamped};
 use grey_proof::Digest;
 
-use super::list::{Data, Entry, ReadList};
 use super::notes::{self, Note};
 use super::sight::Sight;
-use super::state::{Access, State, as_path, short};
-use super::{MAX_PATHS, shown};
 use crate::directory::AttemptDirectory;
 use crate::reading::digest_of;
 use crate::user::database::Accounts;
+use grey_machine::reads::list::{Data, Entry, ReadList};
+use grey_machine::reads::state::{Access, State, as_path, short};
+use grey_machine::reads::{MAX_PATHS, shown};
 
 /// The largest file that is hashed if the task has opened it, and if it has not. Larger ones count by their stamps.
 const MAX_OPENED_BYTES: u64 = 64 << 20;

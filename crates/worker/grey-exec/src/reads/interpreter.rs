@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use super::state::open;
+use grey_machine::reads::state::open;
 
 /// The kernel reads this much of a script's first line.
 const HEAD_BYTES: usize = 256;

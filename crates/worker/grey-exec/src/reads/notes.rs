@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
-use super::state::{Access, State};
 use crate::directory::{AttemptDirectory, READS};
 use crate::reading::open;
+use grey_machine::reads::state::{Access, State};
 
 /// The size after which the tracer takes no further paths. A last note follows.
 const MAX_NOTES_BYTES: u64 = 64 << 20;

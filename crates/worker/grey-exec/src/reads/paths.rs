@@ -6,9 +6,9 @@ use std::os::unix::ffi::OsStringExt;
 use rustix::process::Pid;
 
 use super::notes::{Note, Notes};
-use super::state::{Access, PYTHON_CACHE, State, as_path, short};
-use super::zones::{Zone, is_within};
-use super::{MAX_PATHS, shown};
+use grey_machine::reads::state::{Access, PYTHON_CACHE, State, as_path, short};
+use grey_machine::reads::zones::{Zone, is_within};
+use grey_machine::reads::{MAX_PATHS, shown};
 
 /// The kernel follows this many symlinks in one path.
 const MAX_LINKS: usize = 40;

@@ -9,9 +9,9 @@ use grey_core::RunAs;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
-use super::state::as_path;
-use super::zones::{Zone, is_shown_at_full};
 use crate::user::Identity;
+use grey_machine::reads::state::as_path;
+use grey_machine::reads::zones::{Zone, is_shown_at_full};
 
 pub(crate) enum Sight<'a> {
     /// All that a mapped user may read, or without one the worker.

@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use rustix::process::Pid;
 
 use super::paths::Paths;
-use super::shown;
-use super::state::{Access, as_path};
-use super::zones::is_within;
+use grey_machine::reads::shown;
+use grey_machine::reads::state::{Access, as_path};
+use grey_machine::reads::zones::is_within;
 
 const DNS_PORT: u16 = 53;
 /// The state of a listening socket in `/proc/net/tcp`.

@@ -14,12 +14,12 @@ use super::interpreter;
 use super::notes::Notes;
 use super::paths::Paths;
 use super::sockets::{Address, OwnSockets, Socket};
-use super::state::Access;
 use crate::os::ptrace::{self, Call};
 use crate::os::system::{self, Forked, SingleThread};
 use crate::protocol::plan::Plan;
 use crate::sandbox::seccomp::{ARCHITECTURE, X32_CALLS};
 use crate::user::Identity;
+use grey_machine::reads::state::Access;
 
 /// A script can name another script as its interpreter, 4 times.
 const MAX_INTERPRETERS: usize = 6;

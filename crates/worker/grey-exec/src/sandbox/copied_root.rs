@@ -71,11 +71,7 @@ pub(crate) fn enter(
     }
     add_processes()?;
     for (mount, place) in groups {
-        match attach(&mount, CWD, place) {
-            // A worker of an earlier version has prepared the root.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            attached => attached?,
-        }
+        attach(&mount, CWD, place)?;
     }
     memory.add_directory(IN_SHARED_MEMORY, 0o1777)?;
     memory.show(IN_SHARED_MEMORY, Path::new(SHARED_MEMORY), PLAIN)?;

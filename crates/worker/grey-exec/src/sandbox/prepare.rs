@@ -13,32 +13,14 @@ use super::aliases::Aliases;
 use super::network::loopback::LoopbackNetwork;
 use super::network::spec::Network;
 use super::prepared_root::{Prepared, PreparedRoots};
-use super::spec::{Confinement, Entry, EntryContent, SYSTEM};
+use super::spec::{Confinement, Entry, EntryContent};
 use crate::os::fence::Fence;
 use crate::os::namespace_file::NamespaceFile;
-use crate::os::restrictions::Restrictions;
 use crate::user::database::Account;
+use grey_machine::distribution::SYSTEM;
+use grey_machine::distribution::{JAVA_SETTINGS, SETTINGS};
+use grey_machine::restrictions::Restrictions;
 
-/// Settings that programs need. None is secret.
-pub(crate) const SETTINGS: [&str; 15] = [
-    "/etc/alternatives",
-    "/etc/crypto-policies",
-    "/etc/fonts",
-    "/etc/ld.so.cache",
-    "/etc/localtime",
-    "/etc/os-release",
-    "/etc/pki/ca-trust/extracted",
-    "/etc/pki/java",
-    "/etc/pki/tls/cert.pem",
-    "/etc/pki/tls/certs",
-    "/etc/pki/tls/openssl.cnf",
-    "/etc/R",
-    "/etc/ssl/cert.pem",
-    "/etc/ssl/certs",
-    "/etc/ssl/openssl.cnf",
-];
-/// Java's settings are in directories with its version in their names.
-pub(crate) const JAVA_SETTINGS: &str = "java";
 /// The files with the accounts that a task sees.
 const ACCOUNTS: [&str; 2] = ["/etc/passwd", "/etc/group"];
 /// The topology of CPUs and memory, which numeric libraries read.
@@ -71,7 +53,7 @@ pub(crate) struct Confiner {
 pub(crate) enum Sees {
     /// These parts, which other attempts may have as well. Its guard can enter a prepared root.
     Common(Vec<Entry>),
-    /// Parts of its own, or its guard has an earlier version.
+    /// Parts of its own.
     Own,
 }
 

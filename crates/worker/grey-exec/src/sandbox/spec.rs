@@ -1,5 +1,5 @@
 //! The private surroundings of one attempt at the isolation level `full`, as its guard gets them. They follow the
-//! limits in a plan. Shims that do not list [`crate::protocol::message::FULL_TAG`] refuse them.
+//! limits in a plan.
 
 use std::borrow::Cow;
 use std::os::unix::ffi::OsStrExt;
@@ -45,26 +45,23 @@ pub(crate) enum EntryContent {
     File(Vec<u8>),
     /// A file or directory of the machine, read-only, with everything that is mounted below it.
     View(PathBuf),
-    /// A directory that the worker shares with some tasks. Only for shims that list
-    /// [`crate::protocol::message::MOUNTS_TAG`].
+    /// A directory that the worker shares with some tasks.
     Shared(Shared),
-    /// The files of a container image, for the root file system. Only for shims that list
-    /// [`crate::protocol::message::IMAGES_TAG`], as the next one.
+    /// The files of a container image, for the root file system.
     Image(PathBuf),
     /// The directory in which the program starts.
     Start,
-    /// A device node of the machine. Only for shims that list [`crate::protocol::message::DEVICES_TAG`].
+    /// A device node of the machine.
     Device(PathBuf),
     /// A mount namespace with the parts that all attempts share, at `/`. The other entries are then small files, for
-    /// which it has places. Only for shims that list [`crate::protocol::message::PREPARED_TAG`].
+    /// which it has places.
     Prepared(NamespaceFile),
 }
 
 /// The path of the root file system.
 const ROOT: &str = "/";
 
-/// No user has this id. It announces a user and a group with different numbers, which only shims that list
-/// [`crate::protocol::message::USERS_TAG`] read.
+/// No user has this id. It announces a user and a group with different numbers.
 const USER_AND_GROUP: u32 = u32::MAX;
 
 /// A prepared root has the form of a view of `/`, which no attempt has, so that earlier workers can adopt the attempt.
@@ -167,9 +164,6 @@ impl Confinement {
         Some(Confinement { user, network, memory_bytes, entries })
     }
 }
-
-/// The machine's programs and libraries.
-pub(crate) const SYSTEM: [&str; 7] = ["/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32"];
 
 #[cfg(test)]
 mod tests {

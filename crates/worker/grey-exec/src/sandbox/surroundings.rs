@@ -13,8 +13,9 @@ use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
 use super::image_root;
-use super::spec::{Confinement, Entry, EntryContent, SYSTEM};
+use super::spec::{Confinement, Entry, EntryContent};
 use crate::encoding::{path, take_byte, take_u64};
+use grey_machine::distribution::SYSTEM;
 
 /// The longest chain of links to a library.
 const MAX_LINKS: usize = 8;

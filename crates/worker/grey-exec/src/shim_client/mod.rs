@@ -24,13 +24,12 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::process::{Pid, PidfdFlags, Signal};
 
 use crate::cgroup::ownership;
+use crate::error::ExecError;
 use crate::os::clock::timespec;
 use crate::os::datagram::{self, Got};
 use crate::protocol::message::{
-    ADDED_TAGS, CONNECTION_TAG, DEVICES_TAG, ENVIRONMENT_TAG, EXEC_TAG, FULL_TAG, FromShim, GRACE_TAG,
-    HELD_DESCRIPTORS, IMAGES_TAG, INTERRUPT_TAG, LAYERS_TAG, LIMITS_TAG, LOGIN_TAG, MESSAGE_BYTES,
-    MOUNTS_TAG, NETWORK_TAG, PREPARED_TAG, PROTOCOL, SECRETS_TAG, SOCKETS_TAG, TOLERATE_TAG, ToShim,
-    USERS_TAG, WARN_TAG, WATCH_ALL_TAG, WORKDIR_TAG,
+    ADDED_TAGS, FromShim, HELD_DESCRIPTORS, MESSAGE_BYTES, PROTOCOL, REQUIRED_TAGS, SEPARATION_TAG, ToShim,
+    WATCH_ALL_TAG,
 };
 use crate::protocol::plan::{DESCRIPTORS_VARIABLE, LAUNCH_ARGUMENT};
 use crate::protocol::record;
@@ -81,138 +80,47 @@ impl ShimClient {
         shim_socket: Option<PathBuf>,
         descriptors: Option<u64>,
         groups: Vec<PathBuf>,
-    ) -> io::Result<(ShimClient, Vec<Found>)> {
-        let (current, starting) = (Mutex::default(), Mutex::default());
-        let (lease_ns, added_tags) = (Arc::default(), Mutex::new(ADDED_TAGS.to_vec()));
-        let shim_client =
-            ShimClient { path, shim_socket, current, starting, descriptors, groups, lease_ns, added_tags };
-        let found = match shim_client.shim_socket.as_deref().map(find).transpose()?.flatten() {
-            Some((reached, Greeting { found, added_tags, .. })) => {
-                shim_client.added_tags().retain(|tag| added_tags.contains(tag));
-                let lease_ns = shim_client.lease_ns.clone();
-                let connection = Connection::new(reached.socket, reached.process, None, lease_ns, &found)?;
-                *shim_client.current() = Some(connection);
-                found
-            }
-            None => {
-                shim_client.connection()?;
-                Vec::new()
-            }
+    ) -> Result<(ShimClient, Vec<Found>), ExecError> {
+        let shim_client = ShimClient {
+            path,
+            shim_socket,
+            current: Mutex::default(),
+            starting: Mutex::default(),
+            descriptors,
+            groups,
+            lease_ns: Arc::default(),
+            added_tags: Mutex::new(ADDED_TAGS.to_vec()),
         };
+        let socket = shim_client.shim_socket.as_deref();
+        let failed = |error| ExecError::of_launch(&shim_client.path, socket, &error);
+        let earlier = match socket {
+            Some(socket) => find(socket).map_err(failed)?,
+            None => None,
+        };
+        let Some((reached, Greeting { found, added_tags, .. })) = earlier else {
+            shim_client.connection().map_err(failed)?;
+            return Ok((shim_client, Vec::new()));
+        };
+        if !REQUIRED_TAGS.iter().all(|tag| added_tags.contains(tag)) {
+            // Its attempts go on, so that a worker of 0.5.0 can still adopt them.
+            return Err(ExecError::OutdatedShim { attempts: found.len() });
+        }
+        shim_client.added_tags().retain(|tag| added_tags.contains(tag));
+        let lease_ns = shim_client.lease_ns.clone();
+        let connection =
+            Connection::new(reached.socket, reached.process, None, lease_ns, &found).map_err(failed)?;
+        *shim_client.current() = Some(connection);
         Ok((shim_client, found))
     }
 
-    /// Whether the shim supports a grace period for each attempt.
-    pub(crate) fn takes_grace(&self) -> bool {
-        self.added_tags().contains(&GRACE_TAG)
-    }
-
-    /// Whether the shim can stop an attempt with `SIGINT`.
-    pub(crate) fn takes_interrupts(&self) -> bool {
-        self.added_tags().contains(&INTERRUPT_TAG)
-    }
-
-    /// Whether the shim's guards enforce limits.
-    pub(crate) fn takes_limits(&self) -> bool {
-        self.added_tags().contains(&LIMITS_TAG)
-    }
-
-    /// Whether the shim's guards give tasks private surroundings.
-    pub(crate) fn takes_full(&self) -> bool {
-        self.added_tags().contains(&FULL_TAG)
-    }
-
-    /// Whether the shim's guards place secrets.
-    pub(crate) fn takes_secrets(&self) -> bool {
-        self.added_tags().contains(&SECRETS_TAG)
-    }
-
-    /// Whether the shim's guards share directories of the machine with tasks.
-    pub(crate) fn takes_mounts(&self) -> bool {
-        self.added_tags().contains(&MOUNTS_TAG)
-    }
-
-    /// Whether the shim's guards start programs inside of attempts.
-    pub(crate) fn takes_programs(&self) -> bool {
-        self.added_tags().contains(&EXEC_TAG)
-    }
-
-    /// Whether the shim's guards give tasks networks.
-    pub(crate) fn takes_networks(&self) -> bool {
-        self.added_tags().contains(&NETWORK_TAG)
-    }
-
-    /// Whether the shim's guards give tasks the files of a container image.
-    pub(crate) fn takes_images(&self) -> bool {
-        self.added_tags().contains(&IMAGES_TAG)
-    }
-
+    /// Whether the shim's guards separate tasks. Those of 0.5.0 do not.
     pub(crate) fn takes_separations(&self) -> bool {
-        self.added_tags().contains(&crate::protocol::message::SEPARATION_TAG)
+        self.added_tags().contains(&SEPARATION_TAG)
     }
 
-    pub(crate) fn takes_allotments(&self) -> bool {
-        self.added_tags().contains(&crate::protocol::message::ALLOTMENT_TAG)
-    }
-
-    /// Whether the shim's guards give tasks device nodes.
-    pub(crate) fn takes_devices(&self) -> bool {
-        self.added_tags().contains(&DEVICES_TAG)
-    }
-
-    /// Whether the shim's guards mount an overlay with shared inputs.
-    pub(crate) fn takes_layers(&self) -> bool {
-        self.added_tags().contains(&LAYERS_TAG)
-    }
-
-    /// Whether the shim warns attempts of their timeout.
-    pub(crate) fn takes_warnings(&self) -> bool {
-        self.added_tags().contains(&WARN_TAG)
-    }
-
-    /// Whether its guards start programs in a given directory.
-    pub(crate) fn takes_workdirs(&self) -> bool {
-        self.added_tags().contains(&WORKDIR_TAG)
-    }
-
-    /// Whether its guards give tasks a channel.
-    pub(crate) fn takes_channels(&self) -> bool {
-        self.added_tags().contains(&CONNECTION_TAG)
-    }
-
-    /// Whether its guards protect the layers of an environment.
-    pub(crate) fn takes_environments(&self) -> bool {
-        self.added_tags().contains(&ENVIRONMENT_TAG)
-    }
-
-    /// Whether its guards run tasks as mapped users.
-    pub(crate) fn takes_logins(&self) -> bool {
-        self.added_tags().contains(&LOGIN_TAG)
-    }
-
-    /// Whether its guards watch the paths that a task uses.
+    /// Whether its guards watch all paths that a task uses. Those of 0.5.0 leave out the distribution's files.
     pub(crate) fn takes_watches(&self) -> bool {
         self.added_tags().contains(&WATCH_ALL_TAG)
-    }
-
-    /// Whether guards run tasks as the users of their tenants.
-    pub(crate) fn takes_users(&self) -> bool {
-        self.added_tags().contains(&USERS_TAG)
-    }
-
-    /// Whether the shim's guards enter a prepared root file system.
-    pub(crate) fn takes_prepared(&self) -> bool {
-        self.added_tags().contains(&PREPARED_TAG)
-    }
-
-    /// Whether the shim's guards send sockets of their networks.
-    pub(crate) fn takes_sockets(&self) -> bool {
-        self.added_tags().contains(&SOCKETS_TAG)
-    }
-
-    /// Whether the shim and its guards enforce tolerances.
-    pub(crate) fn takes_tolerances(&self) -> bool {
-        self.added_tags().contains(&TOLERATE_TAG)
     }
 
     /// Replaces a shim of an earlier version once it holds no attempts. Returns whether it did.
@@ -368,9 +276,7 @@ impl ShimClient {
 
     /// Lets an attempt with this output limit outlive the lease.
     pub(crate) fn tolerate(&self, attempt: AttemptId, tolerance: Tolerance, output_limit_bytes: u64) {
-        if self.takes_tolerances()
-            && let Some(connection) = &*self.current()
-        {
+        if let Some(connection) = &*self.current() {
             connection.tolerate(attempt, tolerance, output_limit_bytes);
         }
     }

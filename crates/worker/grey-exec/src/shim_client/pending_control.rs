@@ -74,10 +74,10 @@ impl PendingControl {
             return;
         }
         let (why, gently) = match reason {
-            StopReason::KeyboardInterrupt if shim_client.takes_interrupts() => {
+            StopReason::KeyboardInterrupt => {
                 return shim_client.say(ToShim::KeyboardInterrupt(self.attempt));
             }
-            StopReason::Cancelled | StopReason::KeyboardInterrupt => (Halted::Cancelled, true),
+            StopReason::Cancelled => (Halted::Cancelled, true),
             StopReason::Infrastructure => (Halted::Infrastructure, false),
             StopReason::LeaseEnded => (Halted::LeaseEnded, false),
             StopReason::Drained => (Halted::Infrastructure, true),

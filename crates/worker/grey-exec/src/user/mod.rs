@@ -12,7 +12,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets};
 
 use crate::encoding::{path, put, put_length, take, take_list, take_u32};
 use crate::os::fence::Fence;
-use crate::os::restrictions::own_capabilities;
+use grey_machine::restrictions::own_capabilities;
 
 /// The capabilities with which a worker starts, watches, stops and cleans up after the tasks of other users.
 const NEEDED: CapabilitySet = CapabilitySet::SETUID

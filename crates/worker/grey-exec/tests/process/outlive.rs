@@ -132,6 +132,12 @@ impl Left {
         Next { executor: Some(executor), events, root: self.root }
     }
 
+    /// The error of a next worker that does not start.
+    pub(crate) fn refusal(&self) -> grey_exec::ExecError {
+        let started = ProcessExecutor::with_highest_level(outliving(self.root.path()), sink().0, self.level);
+        started.err().expect("the worker has started")
+    }
+
     /// Kills the shim, and so its attempts.
     pub(crate) fn kill_shim(&self) {
         let shim = rustix::net::sockopt::socket_peercred(self.shim_socket()).unwrap();

@@ -22,7 +22,8 @@ struct Slice {
 
 /// All GPUs in the order of the PCI bus, with slices in the place of a divided one.
 pub(super) fn find() -> Result<Vec<Gpu>, NodeError> {
-    let machine_mib = grey_exec::machine_resources(Path::new("/")).ok().map(|all| all.memory_bytes >> 20);
+    let machine_mib =
+        grey_machine::resources::machine_resources(Path::new("/")).ok().map(|all| all.memory_bytes >> 20);
     let whole = list(TOOL, &["--query-gpu=uuid,name,memory.total", CSV], |text| of_query(text, machine_mib))?;
     if whole.is_empty() {
         return Ok(whole);

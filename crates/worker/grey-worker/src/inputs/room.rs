@@ -18,7 +18,7 @@ const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
 impl Inputs {
     fn free_bytes(&self) -> u64 {
         // A disk that cannot be measured reports its error at the next write.
-        grey_store::free_bytes(self.blobs.local.directory()).unwrap_or(u64::MAX)
+        grey_disk::free_bytes(self.blobs.local.directory()).unwrap_or(u64::MAX)
     }
 
     /// Whether an attempt without inputs can start at once.

@@ -99,7 +99,7 @@ impl Trees {
         let directory = data_dir.join(DIRECTORY);
         let limit_bytes = match limit_bytes {
             Some(limit_bytes) => limit_bytes,
-            None => grey_store::total_bytes(data_dir)? / DISK_PART,
+            None => grey_disk::total_bytes(data_dir)? / DISK_PART,
         };
         let cache = TreeCache::open(&directory, limit_bytes)
             .map_err(|error| NodeError::io("open", directory.display())(std::io::Error::other(error)))?;

@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use grey_core::{FlowRecord, JobId, JobRecord};
-use grey_store::{RecordKey, StoreError};
+use grey_disk::StoreError;
+use grey_store::RecordKey;
 
 use super::{FLOW, JOB, Records, decode, decode_job};
 

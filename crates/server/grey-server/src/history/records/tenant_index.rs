@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::PoisonError;
 
 use grey_core::{JobId, JobInfo, JobRecord, TenantId};
-use grey_store::StoreError;
+use grey_disk::StoreError;
 
 use super::{Records, undecodable};
 
@@ -90,7 +90,8 @@ mod tests {
     use std::sync::Arc;
 
     use grey_core::{HistoryRecord, TaskId, TaskRange};
-    use grey_store::{DirectoryDisk, Storage, StorageOptions};
+    use grey_disk::DirectoryDisk;
+    use grey_store::{Storage, StorageOptions};
 
     use super::*;
     use crate::history::records::encoded;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use grey_core::{AttemptId, BlobReference, TaskId, TaskSpec};
 use grey_directory::MAX_ENTRIES;
-use grey_exec::MAX_LIST_BYTES;
+use grey_machine::reads::MAX_LIST_BYTES;
 use grey_proof::Digest;
 
 use super::holdings::{HeldAttempt, View};

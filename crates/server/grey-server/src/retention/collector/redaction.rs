@@ -6,8 +6,9 @@ use std::time::SystemTime;
 
 use grey_blob::Deletion;
 use grey_core::JobId;
+use grey_disk::StoreError;
 use grey_node::blobs::UPLOAD_GRACE;
-use grey_store::{HistoryCollector, RecordKey, Rewritten, StoreError};
+use grey_store::{HistoryCollector, RecordKey, Rewritten};
 
 use super::Collector;
 use crate::history::applied_retention::redact;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use grey_store::{Disk, DiskFile};
+use grey_disk::{Disk, DiskFile};
 
 /// The part of a write that a disk keeps or loses as a whole.
 const SECTOR_BYTES: usize = 512;

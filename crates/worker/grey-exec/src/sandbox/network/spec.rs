@@ -1,6 +1,6 @@
 //! The network of one attempt at the isolation level `full`: what the worker decides, and how its guard gets it.
 //!
-//! It follows the surroundings in a plan. Shims that do not list [`crate::protocol::message::NETWORK_TAG`] refuse it.
+//! It follows the surroundings in a plan.
 
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -9,10 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use grey_core::{TaskNetwork, TaskSpec};
 
-use super::destinations::{AddressRange, Destinations};
+use super::destinations::Destinations;
 use crate::encoding::{put, put_length, take, take_byte, take_list, take_u32};
 use crate::sandbox::spec::{Confinement, Entry, EntryContent};
 use crate::sandbox::sysfs;
+use grey_machine::addresses::AddressRange;
 
 /// The addresses of a task and of its gateway. They are reserved for translators of addresses (RFC 7335), so no other
 /// machine has them.

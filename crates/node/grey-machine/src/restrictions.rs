@@ -24,7 +24,7 @@ const BITS: u16 = 0x0fff;
 const FIRST_NUMBER: u16 = 0xe000;
 
 /// The capabilities that this thread can use.
-pub(crate) fn own_capabilities() -> CapabilitySet {
+pub fn own_capabilities() -> CapabilitySet {
     rustix::thread::capabilities(None).map_or(CapabilitySet::empty(), |sets| sets.effective)
 }
 
@@ -33,7 +33,7 @@ pub(crate) fn own_capabilities() -> CapabilitySet {
 pub struct Restrictions(u16);
 
 impl Restrictions {
-    pub(crate) fn here() -> Restrictions {
+    pub fn here() -> Restrictions {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         // Other users get their capabilities from a user namespace.
         let own =
@@ -56,7 +56,7 @@ impl Restrictions {
         Restrictions(announced.map_or(0, |number| number & BITS))
     }
 
-    pub(crate) fn added_to(self, abilities: &Abilities) -> Abilities {
+    pub fn added_to(self, abilities: &Abilities) -> Abilities {
         let own = (self.0 != 0).then_some(FIRST_NUMBER | self.0);
         Abilities::of_numbers(abilities.numbers().iter().copied().chain(own).collect())
     }

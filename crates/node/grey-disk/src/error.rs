@@ -73,7 +73,8 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    pub(crate) fn io(file: &str, action: &'static str, source: std::io::Error) -> StoreError {
+    /// A failed action on a file. A full disk has its own variant, because the store can go on after it.
+    pub fn io(file: &str, action: &'static str, source: std::io::Error) -> StoreError {
         match source.kind() {
             std::io::ErrorKind::StorageFull
             | std::io::ErrorKind::QuotaExceeded
@@ -82,7 +83,7 @@ impl StoreError {
         }
     }
 
-    pub(crate) fn damaged(file: &str, place: impl ToString, what: impl ToString) -> StoreError {
+    pub fn damaged(file: &str, place: impl ToString, what: impl ToString) -> StoreError {
         StoreError::Damaged { file: file.to_owned(), place: place.to_string(), what: what.to_string() }
     }
 }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use grey_api::{ExecEnd, ExecFrame, ExecFrames, ExecRequest};
 use grey_core::AttemptId;
 use grey_exec::{ExecNews, ExecOrder, ExecReports, ExecStreams, ProcessExecutor, TerminalSize, resize};
+use grey_node::attempts::{MARK_PORT, NOT_MARKED};
 use tokio::io::unix::AsyncFd;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::mpsc::{Receiver, Sender};
@@ -19,16 +20,12 @@ use tokio::sync::mpsc::{Receiver, Sender};
 /// The most bytes of output in a frame.
 const PIECE_BYTES: usize = 32 * 1024;
 /// The time in which a guard kills a program whose user has disconnected.
-pub const KILL_TIME: Duration = Duration::from_secs(2);
+pub(crate) const KILL_TIME: Duration = Duration::from_secs(2);
 /// The silence after which the output of an ended program is complete, although another process still has its streams.
 const LAST_OUTPUT_SILENCE: Duration = Duration::from_millis(250);
 /// The character by which a terminal ends its input.
 const END_OF_TRANSMISSION: u8 = 4;
 const USER_GONE: &str = "the user has disconnected";
-/// A first frame with this port only marks the attempt as entered. Servers take it from no client.
-pub const MARK_PORT: u16 = 0;
-/// The exit code of that request if the executor does not have the attempt.
-pub const NOT_MARKED: u8 = 1;
 
 fn failed(problem: impl ToString) -> ExecEnd {
     ExecEnd { exit_code: 125, problem: Some(problem.to_string()) }
@@ -36,7 +33,7 @@ fn failed(problem: impl ToString) -> ExecEnd {
 
 /// Runs the program that the first frame of `input` names, and sends its output and its end. It ends when `output` is
 /// closed or `disconnected` resolves.
-pub async fn attend(
+pub(crate) async fn attend(
     executor: Arc<ProcessExecutor>,
     attempt: AttemptId,
     input: Receiver<Bytes>,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::state::{Access, State, as_path};
 use super::zones::{Zone, is_shown_at_full};
 use super::{MAX_PATHS, shown};
-use crate::protocol::plan::SEARCH_PATH;
+use crate::distribution::SEARCH_PATH;
 
 /// The most bytes of an encoded list, and of the paths in it.
 pub const MAX_LIST_BYTES: u64 = 96 << 20;
@@ -18,7 +18,7 @@ const ALTERNATIVES: &str = "/etc/alternatives";
 
 /// The means by which the data of a file is recognised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Data {
+pub enum Data {
     /// While the file has this stamp, it need not be hashed.
     Hashed { digest: Digest, stamp: Option<u64> },
     /// The stamp lacks the device, whose number differs between the clients of a file server.
@@ -26,11 +26,11 @@ pub(super) enum Data {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Entry {
-    pub(super) access: Access,
-    pub(super) state: State,
+pub struct Entry {
+    pub access: Access,
+    pub state: State,
     /// The size and the data of a file, unless the task has only checked that it exists.
-    pub(super) data: Option<(u64, Data)>,
+    pub data: Option<(u64, Data)>,
 }
 
 impl Entry {
@@ -64,7 +64,7 @@ impl Entry {
     }
 
     /// A sentence about a change of its path.
-    pub(super) fn change(&self, path: &[u8], now: &State) -> String {
+    pub fn change(&self, path: &[u8], now: &State) -> String {
         let used = if self.state == State::Missing { "looked for" } else { "read" };
         format!("{}, which it {used} on the worker, {}", shown(path), self.state.change_to(now))
     }
@@ -79,11 +79,11 @@ fn is_installed_locally(path: &[u8]) -> bool {
 
 /// The paths that an attempt has used outside of its inputs, with their states.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct ReadList(pub(super) BTreeMap<Vec<u8>, Entry>);
+pub struct ReadList(pub BTreeMap<Vec<u8>, Entry>);
 
 impl ReadList {
     /// The entries one after another. Each path has only the bytes after those that it shares with the previous one.
-    pub(super) fn encode(&self) -> postcard::Result<Vec<u8>> {
+    pub fn encode(&self) -> postcard::Result<Vec<u8>> {
         let mut previous: &[u8] = &[];
         self.0.iter().try_fold(Vec::new(), |bytes, (path, entry)| {
             let shared = previous.iter().zip(path).take_while(|(one, other)| one == other).count();
@@ -98,7 +98,9 @@ impl ReadList {
         while !bytes.is_empty() && entries.len() <= 2 * MAX_PATHS {
             let ((shared, end, entry), rest) =
                 postcard::take_from_bytes::<(usize, &[u8], Entry)>(bytes).ok()?;
-            has_room(shared.min(path.len()) + end.len()).then_some(())?;
+            if !has_room(shared.min(path.len()) + end.len()) {
+                return None;
+            }
             path = [path.get(..shared)?, end].concat();
             left_bytes = left_bytes.checked_sub(path.len() as u64)?;
             entries.push((path.clone(), entry));
@@ -108,7 +110,7 @@ impl ReadList {
     }
 
     /// Whether the task has got anything from these paths beside the files of the distribution.
-    pub(super) fn has_undeclared_reads(&self) -> bool {
+    pub fn has_undeclared_reads(&self) -> bool {
         let gave_nothing = |entry: &Entry| {
             matches!(
                 entry.state,
@@ -130,7 +132,7 @@ impl ReadList {
     }
 
     /// Whether a task at the isolation level `full` could have used all of its paths.
-    pub(crate) fn is_shown_at_full(&self) -> bool {
+    pub fn is_shown_at_full(&self) -> bool {
         self.0.keys().all(|path| is_shown_at_full(path))
     }
 

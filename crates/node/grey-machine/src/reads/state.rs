@@ -12,29 +12,29 @@ use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 
 /// Python writes to these directories whenever it imports, and checks their files against the sources by itself.
-pub(super) const PYTHON_CACHE: &[u8] = b"__pycache__";
+pub const PYTHON_CACHE: &[u8] = b"__pycache__";
 
 /// The ways in which a task has used a path. Every use tells it whether the path exists, and its kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Access(u8);
+pub struct Access(u8);
 
 impl Access {
-    pub(super) const EXISTS: Access = Access(0);
-    pub(super) const STAT: Access = Access(1);
-    pub(super) const READ: Access = Access(2);
-    pub(super) const LIST: Access = Access(4);
-    pub(super) const WRITE: Access = Access(8);
-    pub(super) const MOVE: Access = Access(8 | 16);
+    pub const EXISTS: Access = Access(0);
+    pub const STAT: Access = Access(1);
+    pub const READ: Access = Access(2);
+    pub const LIST: Access = Access(4);
+    pub const WRITE: Access = Access(8);
+    pub const MOVE: Access = Access(8 | 16);
 
-    pub(super) fn has(self, other: Access) -> bool {
+    pub fn has(self, other: Access) -> bool {
         self.0 & other.0 == other.0
     }
 
-    pub(super) fn without(self, other: Access) -> Access {
+    pub fn without(self, other: Access) -> Access {
         Access(self.0 & !other.0)
     }
 
-    pub(super) fn and(self, other: Access) -> Access {
+    pub fn and(self, other: Access) -> Access {
         Access(self.0 | other.0)
     }
 }
@@ -43,7 +43,7 @@ impl Access {
 type Modified = (i64, i64);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum State {
+pub enum State {
     Missing,
     /// The error number, as for a path below a directory that the task may not enter.
     Unreachable(i32),
@@ -65,12 +65,12 @@ pub(super) enum State {
     Other,
 }
 
-pub(super) fn as_path(path: &[u8]) -> &Path {
+pub fn as_path(path: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(path))
 }
 
 /// Opens a file without waiting, in case a pipe has taken its place.
-pub(super) fn open(path: &[u8]) -> io::Result<File> {
+pub fn open(path: &[u8]) -> io::Result<File> {
     File::options()
         .read(true)
         .custom_flags(libc::O_NONBLOCK | libc::O_NOFOLLOW | libc::O_NOCTTY)
@@ -78,7 +78,7 @@ pub(super) fn open(path: &[u8]) -> io::Result<File> {
 }
 
 /// A stamp in few bytes. It is only compared with other stamps of its path.
-pub(super) fn short(stamp: Stamp) -> u64 {
+pub fn short(stamp: Stamp) -> u64 {
     Digest::of(&stamp.to_bytes()).0.first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
@@ -100,7 +100,7 @@ fn names(path: &Path) -> io::Result<Digest> {
 
 impl State {
     /// The present state of a path, and the stamp of a file. A symlink at its end is not followed.
-    pub(super) fn of(path: &[u8], access: Access) -> (State, Option<Stamp>) {
+    pub fn of(path: &[u8], access: Access) -> (State, Option<Stamp>) {
         State::read(path, access).unwrap_or_else(|error| match error.raw_os_error() {
             Some(libc::ENOENT) => (State::Missing, None),
             number => (State::Unreachable(number.unwrap_or(0)), None),
@@ -138,7 +138,7 @@ impl State {
     }
 
     /// The end of a sentence about a path that had this state, and has changed.
-    pub(super) fn change_to(&self, now: &State) -> &'static str {
+    pub fn change_to(&self, now: &State) -> &'static str {
         match (self, now) {
             (State::Missing, _) => "is new",
             (_, State::Missing) => "is gone",

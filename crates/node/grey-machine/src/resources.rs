@@ -6,11 +6,17 @@ use std::path::{Path, PathBuf};
 use grey_core::Resources;
 use grey_core::limits::RESOURCE_TOTAL;
 
-use crate::error::ExecError;
-
 /// A worker keeps this part of its container's memory for itself, up to `MAX_RESERVE_BYTES`.
 const RESERVE_PART: u64 = 8;
 const MAX_RESERVE_BYTES: u64 = 512 * 1024 * 1024;
+
+/// A resource of the machine that cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("{what} cannot be read: {source}")]
+pub struct MachineError {
+    what: &'static str,
+    source: io::Error,
+}
 
 /// The settings that decide which part of a machine a worker offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -48,7 +54,7 @@ fn without_reserve(bytes: u64) -> u64 {
 }
 
 /// The cap on all tasks together that keeps a container below its limit, at which Kubernetes kills the worker, too.
-pub(crate) fn memory_for_all_tasks(offered_bytes: u64) -> Option<u64> {
+pub fn memory_for_all_tasks(offered_bytes: u64) -> Option<u64> {
     memory_limit_bytes()
         .filter(|limit| offered_bytes < *limit)
         .map(|limit| without_reserve(limit).max(offered_bytes))
@@ -59,9 +65,9 @@ pub(crate) fn memory_for_all_tasks(offered_bytes: u64) -> Option<u64> {
 /// Each is at most `RESOURCE_TOTAL`.
 ///
 /// # Errors
-/// [`ExecError::Machine`] when one of them cannot be read.
-pub fn machine_resources(path: &Path) -> Result<Resources, ExecError> {
-    let unreadable = |what: &'static str| move |source: io::Error| ExecError::Machine { what, source };
+/// When one of them cannot be read.
+pub fn machine_resources(path: &Path) -> Result<Resources, MachineError> {
+    let unreadable = |what: &'static str| move |source: io::Error| MachineError { what, source };
     let processors = std::thread::available_parallelism().map_err(unreadable("the number of CPUs"))?;
     let information = std::fs::read_to_string("/proc/meminfo").map_err(unreadable("/proc/meminfo"))?;
     let total = memory_total_bytes(&information)

@@ -3,11 +3,10 @@
 use std::os::unix::ffi::OsStrExt;
 
 use super::state::as_path;
-use crate::sandbox::prepare::{JAVA_SETTINGS, SETTINGS};
-use crate::sandbox::spec::SYSTEM;
+use crate::distribution::{JAVA_SETTINGS, SETTINGS, SYSTEM};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Zone {
+pub enum Zone {
     /// Nothing is noted. Symlinks may change at any time, and may lead to another zone.
     Ignored,
     /// Nothing is noted, but watched places lie below it.
@@ -45,24 +44,24 @@ const ZONES: &[(&str, Zone)] = &[
     ("/sys", Zone::Ignored),
 ];
 
-pub(super) fn is_within(path: &[u8], directory: &[u8]) -> bool {
+pub fn is_within(path: &[u8], directory: &[u8]) -> bool {
     path.strip_prefix(directory).is_some_and(|rest| rest.first().is_none_or(|byte| *byte == b'/'))
 }
 
 /// Whether a task at the isolation level `full` finds the machine's own file at this path.
-pub(super) fn is_shown_at_full(path: &[u8]) -> bool {
+pub fn is_shown_at_full(path: &[u8]) -> bool {
     let in_settings = as_path(path).strip_prefix("/etc").map(|below| below.as_os_str().as_bytes());
     in_settings.is_ok_and(|below| below.starts_with(JAVA_SETTINGS.as_bytes()))
         || SYSTEM.iter().chain(&SETTINGS).any(|shown| is_within(path, shown.as_bytes()))
 }
 
 impl Zone {
-    pub(super) fn of(path: &[u8]) -> Zone {
+    pub fn of(path: &[u8]) -> Zone {
         ZONES.iter().find(|(top, _)| is_within(path, top.as_bytes())).map_or(Zone::Watched, |(_, zone)| *zone)
     }
 
     /// At the isolation level `full`, all paths that do not show the machine's files are the task's own.
-    pub(super) fn at_full(path: &[u8]) -> Zone {
+    pub fn at_full(path: &[u8]) -> Zone {
         if is_shown_at_full(path) {
             Zone::of(path)
         } else if SETTINGS.iter().any(|shown| is_within(shown.as_bytes(), path)) {
