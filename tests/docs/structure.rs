@@ -11,18 +11,6 @@ use super::{all_pages, links};
 const MAX_WORDS: usize = 2_000;
 const UPGRADE: &str = "docs/operate/upgrade.md";
 
-/// Pages that released binaries and packages name, and whose content has moved. Each leads to its successors.
-const SIGNPOSTS: [&str; 8] = [
-    "docs/api.md",
-    "docs/isolation.md",
-    "docs/metrics.md",
-    "docs/operate/logins.md",
-    "docs/operations.md",
-    "docs/proofs.md",
-    "docs/python.md",
-    "docs/tenants.md",
-];
-
 fn place(path: &str) -> PathBuf {
     repository().join(path).canonicalize().unwrap()
 }
@@ -81,10 +69,10 @@ fn upgrade_page_has_the_newest_feature_level() {
 }
 
 #[test]
-fn changelog_has_a_section_for_each_release_with_security_first() {
-    let changelog = read("CHANGELOG.md") + &read("docs/reference/earlier-releases.md");
+fn changelog_has_this_release_and_the_last_one_with_security_first() {
+    let changelog = read("CHANGELOG.md");
     let releases: Vec<&str> = changelog.split("\n## ").skip(1).collect();
-    assert!(releases.len() >= 3 && releases[0].starts_with(env!("CARGO_PKG_VERSION")), "{releases:?}");
+    assert!(releases.len() >= 2 && releases[0].starts_with(env!("CARGO_PKG_VERSION")), "{releases:?}");
     for release in releases {
         let name = release.lines().next().unwrap();
         let mut later_parts = release.split("\n### ").skip(2);
@@ -109,21 +97,16 @@ fn readme_links_each_first_question_to_its_answer() {
 
 #[test]
 fn every_page_is_in_the_contents_or_in_an_index() {
-    let listed: BTreeSet<PathBuf> = ["docs/SUMMARY.md", "docs/errors/README.md", "docs/decisions/README.md"]
-        .into_iter()
-        .flat_map(linked)
-        .collect();
+    let listed: BTreeSet<PathBuf> =
+        ["docs/SUMMARY.md", "docs/errors/README.md"].into_iter().flat_map(linked).collect();
     for path in pages("docs") {
-        let is_exempt = path == "docs/SUMMARY.md" || SIGNPOSTS.contains(&path.as_str());
+        let is_exempt = path == "docs/SUMMARY.md";
         assert!(is_exempt || listed.contains(&place(&path)), "add {path} to docs/SUMMARY.md");
     }
 }
 
 #[test]
 fn addresses_that_releases_print_keep_working() {
-    for path in SIGNPOSTS {
-        assert!(!linked(path).is_empty(), "{path} leads nowhere");
-    }
     for path in
         ["docs/errors/README.md", "docs/grey.toml", "docs/task-file.schema.json", "docs/benchmarks.md"]
     {

@@ -134,7 +134,7 @@ fn type_of(file: impl std::os::fd::AsFd) -> Option<u32> {
 }
 
 /// Whether a directory is on a file system that was tested to set the time of the last change at every kind of change, of
-/// directories and attributes too. Decision 93 has the test.
+/// directories and attributes too. docs/internals/storage.md names the test.
 #[cfg(target_os = "linux")]
 pub fn records_every_change(directory: impl std::os::fd::AsFd) -> bool {
     type_of(directory).is_some_and(|number| TESTED.contains(&number))

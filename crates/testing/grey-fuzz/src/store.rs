@@ -69,7 +69,7 @@ fn written() -> Result<BTreeMap<String, Vec<u8>>, StoreError> {
     Ok(disk.files())
 }
 
-/// Reads all content. The hashes of the tree have no checksums (see decision 4), so they are read and not compared.
+/// Reads all content. The hashes of the tree have no checksums, so they are read and not compared.
 fn read(disk: &MemoryDisk) -> Result<Content, String> {
     let named = |error: StoreError| error.to_string();
     let (storage, recovered) = Storage::open(Arc::new(disk.clone()), &OPTIONS).map_err(named)?;

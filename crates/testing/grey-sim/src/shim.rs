@@ -1,5 +1,4 @@
-//! The simulated shim. It holds a worker's attempts, which continue without the worker for their tolerance ([decision
-//! 26](../../../../docs/decisions/0026-what-runs-outlives-its-worker.md)).
+//! The simulated shim. It holds a worker's attempts, which continue without the worker for their tolerance.
 
 use std::collections::BTreeMap;
 

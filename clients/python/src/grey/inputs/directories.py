@@ -1,4 +1,4 @@
-"""Turns a local directory into packs and large files, in the format of decision 62."""
+"""Turns a local directory into packs and large files, as docs/design/files.md describes."""
 
 from __future__ import annotations
 

@@ -1,5 +1,6 @@
 //! The age of stored data. Dates come from clocks, which can be wrong. A stretch of the calendar counts as age only if a
-//! machine's uptime has measured it, or if a majority of servers or an operator has confirmed the date (decision 76).
+//! machine's uptime has measured it, or if a majority of servers or an operator has confirmed the date.
+//! docs/design/replication.md has the reasons.
 
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};

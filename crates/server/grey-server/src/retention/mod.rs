@@ -1,8 +1,8 @@
 //! Retention: how long a node keeps the data of ended jobs, and the errors for expired data.
 //!
 //! Records and proofs are in segments of history, output streams and files in blobs. A separate thread scans
-//! both at intervals and removes expired data. It never removes data that a live job needs. Decision 16 has
-//! the reasons for this design.
+//! both at intervals and removes expired data. It never removes data that a live job needs. The rules for
+//! that are in docs/internals/storage.md.
 
 mod agreement;
 mod audit;

@@ -1,6 +1,5 @@
 //! No turn exceeds its limit. The control thread of a server and a worker's thread work for at most 20 ms before they
-//! send anything, heartbeats included ([decision
-//! 35](../../../../../docs/decisions/0035-the-control-thread-works-in-short-turns.md)). The limit does not count the
+//! send anything, heartbeats included (docs/design/replication.md). The limit does not count the
 //! signing of reports and the encoding of engine messages, of which up to 8 and 64 may leave at once. It does not count
 //! the largest entry of a turn either, because an entry is applied as a whole.
 

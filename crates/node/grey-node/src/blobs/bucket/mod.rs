@@ -1,4 +1,4 @@
-//! Content in an S3-compatible bucket, as a server uses it. Decision 63 has the reasons for this design.
+//! Content in an S3-compatible bucket, as a server uses it. docs/design/files.md has the reasons.
 
 mod check;
 mod damage;
