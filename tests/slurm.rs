@@ -27,7 +27,11 @@ fn commands_answer_as_those_of_slurm() {
     let expected =
         bash(theirs.command_of(Path::new("bash"), &[]).env("SLURM_CONF", slurm.configuration()), script);
     let ours = on(&Home::new(), script);
-    assert!(ours == expected && ours.contains("slurm-ID_7.out:7 of"), "Grey:\n{ours}\nSlurm:\n{expected}");
+    for (our_line, their_line) in ours.lines().zip(expected.lines()) {
+        assert_eq!(our_line, their_line, "Grey's line is left, and Slurm's right. Grey printed:\n{ours}");
+    }
+    assert_eq!(ours, expected);
+    assert!(ours.contains("slurm-ID_7.out:7 of"), "{ours}");
 }
 
 #[test]

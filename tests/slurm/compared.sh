@@ -28,7 +28,11 @@ END
 said=$(umask 027; sbatch --wait -D below job.sh -x 'y z') || echo "sbatch $?"
 id=${said##* }
 show <<<"$said"
-cat "below/my job-$id.log" below/errors
+cat "below/my job-$id.log"
+# On a busy machine, Slurm's `srun` can find that the step before it still holds its CPUs, and says that it waits.
+grep -vE '^srun: (Job [0-9]+ step creation (temporarily|still) disabled|Step created for job)' below/errors
+# `sbatch --wait` can return while the job is still completing.
+await ended "$id"
 squeue -t all -j "$id" -o '%i|%j|%t|%T|%r|%l|%D|%C|%m|%P|%k|%K' | show
 scontrol show job "$id" | grep -oE '(JobState|ExitCode|TimeLimit|NumCPUs|NumTasks|StdOut|StdErr)=.*' | cut -d' ' -f1 | sed "s|$PWD||"
 
