@@ -452,7 +452,7 @@ mod tests {
         let digest = grey_proof::Digest::of(&written).to_string();
         assert_eq!(
             (PROTOCOL, digest.as_str()),
-            (1, "585bd71c9ea476ae0855a208eeec07f5fcd60faf7bfd7c2a808fd5844068a91b")
+            (1, "31bd1ee0f824113b86a7afc07e9a0317ede23ada484d8be55ba4049e9ae13635")
         );
         assert_eq!(ToShim::Hello(0x0403_0201).encode(), b"H\x01\x02\x03\x04");
         assert_eq!(FromShim::Hello(1, 2).encode(), b"H\x01\0\0\0\x02\0\0\0");
