@@ -10,3 +10,4 @@ mod pipelines;
 mod process;
 mod projects;
 mod sim;
+mod snapshots;
