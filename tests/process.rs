@@ -25,6 +25,7 @@ mod http;
 mod limits;
 mod metrics;
 mod nfs;
+mod node_settings;
 mod old_kernel;
 mod open_requests;
 mod proxy;

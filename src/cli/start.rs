@@ -28,16 +28,14 @@ pub enum StartReport {
     Failed(String),
 }
 
-/// The first error that the background process has written to its log. Its options come from variables.
+/// The first error that the background process has written to its log.
 fn logged_error(log: &Path, begin: u64) -> Option<String> {
     let mut text = String::new();
     let mut file = std::fs::File::open(log).ok()?;
     file.seek(SeekFrom::Start(begin)).ok()?;
     file.take(LOG_READ_BYTES).read_to_string(&mut text).ok()?;
     let error = text.lines().find_map(|line| line.strip_prefix("error: "))?;
-    let error = error.replace("'--device <KIND=COUNT>'", "GREY_WORKER_DEVICES");
-    let error = error.replace("'--network-allow <RANGE>'", "GREY_WORKER_NETWORK_ALLOW");
-    Some(harmless(&error.replace("'--label <KEY=VALUE>'", "GREY_WORKER_LABELS")))
+    Some(harmless(error))
 }
 
 /// Refuses a directory in which this user can neither start nor reach a local cluster.

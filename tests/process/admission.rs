@@ -104,7 +104,7 @@ fn flooding_tenant_gets_retry_time_while_cancels_and_results_pass() {
 #[test]
 fn overloaded_node_sends_retry_time_and_waiting_clients_succeed() {
     let home = Home::new();
-    let socket = started(&home, &[("GREY_UNDER_WAY", "1")]);
+    let socket = started(&home, &[("GREY_MAX_IN_FLIGHT", "1")]);
     let body = serde_json::json!({ "tasks": (0..50).map(|number| {
         serde_json::json!({ "command": ["true"], "executor": "noop", "name": format!("n{number}") })
     }).collect::<Vec<_>>() })
@@ -159,7 +159,7 @@ fn overloaded_node_sends_retry_time_and_waiting_clients_succeed() {
 fn invalid_admission_settings_are_refused_at_start() {
     let home = Home::new();
     for (variable, value) in
-        [("GREY_UNDER_WAY", "0"), ("GREY_SUBMIT_RATE", "0"), ("GREY_SUBMIT_BURST", "many")]
+        [("GREY_MAX_IN_FLIGHT", "0"), ("GREY_SUBMIT_RATE", "0"), ("GREY_SUBMIT_BURST", "many")]
     {
         let output = home.command(&["dev", "--listen", "127.0.0.1:0"]).env(variable, value).output().unwrap();
         let ran = Ran::of(output);

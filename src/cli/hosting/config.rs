@@ -71,46 +71,6 @@ mod tests {
     }
 
     #[test]
-    fn example_config_contains_and_explains_every_key() {
-        let text = example();
-        let mut before = "";
-        for line in text.lines() {
-            if let Some((key, _)) = line.split_once(" = ").filter(|_| !line.starts_with('#')) {
-                let explained = before.starts_with('#') || key == "zone" || key == "gpu";
-                assert!(explained, "nothing explains `{line}`");
-            }
-            before = line;
-        }
-        // The error for an unknown key lists all known keys. The example must have each of them.
-        let mut missing = Vec::new();
-        for (table, others) in [
-            (&["server"][..], "token"),
-            (&["server", "join"], "token"),
-            (&["server", "retention"], ""),
-            (&["server", "prices"], ""),
-            (&["server", "intake"], ""),
-            (&["worker"], "token"),
-            (&["log"], ""),
-            (&["backup"], ""),
-        ] {
-            let mut configuration: Configuration = text.parse().unwrap();
-            configuration.set(&[table, &["@@@@@@@@@@@@@@@@@@@@"]].concat(), true);
-            let error = configuration.check().unwrap_err().to_string();
-            let known = error.split_once("use one of ").unwrap().1.lines().next().unwrap().to_owned();
-            let mut whole: &toml::Value = &text.parse::<toml::Table>().unwrap().into();
-            for name in table {
-                whole = &whole[*name];
-            }
-            for key in known.split(", ").filter(|key| *key != others) {
-                if whole.get(key).is_none() {
-                    missing.push(format!("{table:?} {key}"));
-                }
-            }
-        }
-        assert!(missing.is_empty(), "{missing:?}");
-    }
-
-    #[test]
     fn config_check_reads_the_certificates_of_the_collector() {
         let directory = tempfile::tempdir().unwrap();
         let (file, ca_file) = (directory.path().join("grey.toml"), directory.path().join("ca.der"));

@@ -1,7 +1,7 @@
 //! `grey dev` and `grey down`.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClientError, calls};
@@ -11,14 +11,12 @@ use grey_client::error::Error;
 use grey_client::system::{block_on, is_locked};
 use grey_exec::Submitters;
 use grey_hosting::{LocalOptions, Ready, run_local};
-use grey_node::config::metrics_listen;
 use grey_node::error::NodeError;
 use grey_store::StoreError;
 
-use super::node_config::TracesArguments;
-use super::serve::{
-    IntakeArguments, LAUNCHER, RetentionArguments, WebhookArguments, WorkerArguments, log_to_stderr,
-};
+use super::node_config::LocalSettings;
+use super::node_flags::Foreground;
+use super::serve::log_to_stderr;
 use crate::cli::output::Output;
 
 /// How long `grey down` waits for the process to end.
@@ -26,7 +24,6 @@ const END_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Arguments of `grey dev`.
 #[derive(clap::Args)]
-#[command(mut_args = super::node_config::without_empty_variable)]
 #[command(after_help = "\
 Examples:
   grey dev                            listen on 127.0.0.1:7654 until Ctrl-C
@@ -41,45 +38,17 @@ pub struct DevArguments {
     /// Loopback address to listen on
     #[arg(long, default_value = "127.0.0.1:7654", value_name = "ADDRESS", help_heading = "Node")]
     listen: SocketAddr,
-    /// Loopback address, or port of 127.0.0.1, for metrics [default: no metrics]
-    #[arg(long, env = "GREY_METRICS_LISTEN", value_parser = metrics_listen, value_name = "ADDRESS", help_heading = "Monitoring")]
-    metrics_listen: Option<SocketAddr>,
     #[command(flatten)]
-    traces: TracesArguments,
-    #[command(flatten)]
-    worker: WorkerArguments,
-    #[command(flatten)]
-    retention: RetentionArguments,
-    #[command(flatten)]
-    intake: IntakeArguments,
-    #[command(flatten)]
-    webhooks: WebhookArguments,
+    settings: LocalSettings<Foreground>,
 }
 
 /// Runs the local cluster in the foreground.
 pub fn dev(arguments: &DevArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let data_dir = target.directory()?.to_path_buf();
     log_to_stderr("warn");
-    let options = LocalOptions {
-        data_dir: data_dir.clone(),
-        launcher: PathBuf::from(LAUNCHER),
-        listen: Some(arguments.listen),
-        metrics_listen: arguments.metrics_listen,
-        traces: arguments.traces.config()?,
-        idle_exit: None,
-        labels: arguments.worker.labels(),
-        devices: arguments.worker.devices(),
-        finds_cards: arguments.worker.finds_cards(),
-        queues_unplaceable: arguments.worker.queue_unplaceable,
-        mounts: arguments.worker.mounts(&data_dir)?,
-        network_allow: arguments.worker.network_allow(),
-        submitters: arguments.worker.submitters(Submitters::TrustedIfNeeded),
-        cdi_dirs: arguments.worker.cdi_dirs(),
-        retention: arguments.retention.retention(),
-        given_retention: arguments.retention.given(),
-        intake: arguments.intake.intake(),
-        webhooks: arguments.webhooks.hosts(),
-    };
+    let environment = |name: &str| std::env::var(name).ok();
+    let options = arguments.settings.options(&data_dir, Submitters::TrustedIfNeeded, environment)?;
+    let options = LocalOptions { listen: Some(arguments.listen), ..options };
     let outcome = run_local(
         &options,
         Box::new(|ready: &Ready| {

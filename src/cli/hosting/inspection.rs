@@ -12,8 +12,7 @@ use grey_server::threads::disk_floor_bytes;
 use grey_store::lacks_inodes;
 use grey_worker::inspection::Inspection;
 
-use super::node_config::WorkerArguments;
-use super::serve::LAUNCHER;
+use super::node_config::{LAUNCHER, WorkerArguments};
 use crate::cli::output::finding::{Finding, finding};
 use crate::cli::start::check_directory;
 

@@ -8,6 +8,8 @@ mod dev;
 mod found;
 mod inspection;
 mod node_config;
+mod node_flags;
+mod otel_variables;
 mod recovery;
 mod rekey;
 mod serve;

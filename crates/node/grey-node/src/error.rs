@@ -13,9 +13,6 @@ pub enum NodeError {
     Blob(#[from] grey_blob::BlobError),
     #[error(transparent)]
     Exec(#[from] grey_exec::ExecError),
-    /// A submission limit is out of range.
-    #[error("invalid submission limits: {0}")]
-    Intake(String),
     /// Consensus and state.
     #[error(transparent)]
     Replica(#[from] grey_replica::ReplicaError),

@@ -14,6 +14,7 @@ pub mod gather;
 mod health;
 pub mod history;
 mod history_damage;
+pub mod intake;
 pub mod leader;
 pub mod messages;
 pub mod metrics;

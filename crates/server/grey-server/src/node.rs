@@ -334,7 +334,7 @@ impl Node {
             open_streams: ConcurrencyLimit::new(OPEN_STREAM_LIMIT),
             reports: ConcurrencyLimit::new(REPORT_LIMIT),
             simulations: ConcurrencyLimit::new(SIMULATION_LIMIT),
-            configured_rate: options.intake.configured_rate(),
+            configured_rate: crate::intake::configured_rate(options.intake),
             prices: config.and_then(|config| config.prices.clone()),
             webhooks: Arc::new(Webhooks::new(options.webhooks.clone())),
             providers: Providers::new(config.map(|config| config.oidc.clone()).unwrap_or_default()),

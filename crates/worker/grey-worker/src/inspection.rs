@@ -50,7 +50,7 @@ impl Inspection {
             shim_socket: None,
             max_running: 1,
             descriptors: None,
-            resources: worker.map_or(machine, |worker| worker.allotment.of(machine)),
+            resources: worker.map_or(machine, |worker| crate::offered_resources(&worker.resources, machine)),
             default_limits: TaskLimits::default(),
             network: NetworkOptions::default(),
             separation: worker.map(crate::start::separation_options).unwrap_or_default(),

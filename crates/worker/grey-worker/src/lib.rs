@@ -16,6 +16,7 @@ mod outputs;
 mod own_binary;
 mod progress;
 mod reroute;
+mod resources;
 mod saver;
 mod server_list;
 mod silence;
@@ -30,6 +31,7 @@ pub use labels::OwnAddress;
 pub use leader_link::{Here, follow_renewal_calls, link_to_leader};
 pub use local_logs::LocalLogs;
 pub use local_server::LocalServer;
+pub use resources::offered_resources;
 pub use server_list::find_servers;
 pub use start::{
     DOWNLOAD_CACHE_PART, Executors, WorkerKind, WorkerOptions, process_options, separation_options,

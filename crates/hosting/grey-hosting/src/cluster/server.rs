@@ -26,9 +26,10 @@ use grey_node::node_client::{Asker, ClusterLink, Dialler, Joining, RemovalCheck}
 use grey_node::spawn::spawn_task;
 use grey_node::traces::SpanSource;
 use grey_proof::Digest;
-use grey_replica::{LinkOptions, MonitorOptions, ServerOptions};
+use grey_replica::{ExpiryOptions, LinkOptions, MonitorOptions, ServerOptions};
 use grey_server::backup::ClusterSnapshots;
 use grey_server::catch_up::{Backfiller, catch_up, initial_sync};
+use grey_server::intake::admission_options;
 use grey_server::leader::transfer::hand_over;
 use grey_server::messages::{Message, ProposalOutcome};
 use grey_server::node::{Node, NodeKind, NodeOptions, ServerParts};
@@ -159,7 +160,7 @@ pub fn run_server(
     crate::startup::keep_server_from_tasks(config);
     check_node_directory(directory)?;
     must_not_have_diverged(directory)?;
-    let admission = config.intake.admission()?;
+    let admission = admission_options(config.intake);
     let runtime = runtime()?;
     let secret = node_secret(directory)?;
     let joining = Joining {
@@ -196,7 +197,10 @@ pub fn run_server(
             admission,
             links: Some(LinkOptions { seed, ..LinkOptions::default() }),
             replace_lost_after_ms: Some(config.replace_lost_after_ms),
-            expiry: Some(config.expiry),
+            expiry: Some(ExpiryOptions {
+                after_ms: config.expire_workers_after_ms,
+                of_all_workers: config.expires_all_workers,
+            }),
         },
         worker_key: None,
         peers: Some(Peers::new(own, dial, credentials.servers())),

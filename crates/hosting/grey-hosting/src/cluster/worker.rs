@@ -138,8 +138,8 @@ async fn start_executors(
     worker: Sender<WorkerMessage>,
 ) -> Result<Executors, NodeError> {
     let mut options = process_options(&config.data_dir, launcher)?;
-    options.resources = config.allotment.of(options.resources);
-    let of_allotment = config.allotment.disk_bytes.map(|bytes| bytes / grey_worker::DOWNLOAD_CACHE_PART);
+    options.resources = grey_worker::offered_resources(&config.resources, options.resources);
+    let of_allotment = config.resources.disk_bytes.map(|bytes| bytes / grey_worker::DOWNLOAD_CACHE_PART);
     options.download_cache_bytes =
         config.download_cache_bytes.or(of_allotment).unwrap_or(options.download_cache_bytes);
     if options.resources.cpu_millicores < 1_000 {
@@ -287,7 +287,7 @@ async fn work(
         offer,
         mounts: &config.mounts,
         cdi_dirs: &config.cdi_dirs,
-        trees_bytes: config.trees_bytes.or(config.allotment.disk_bytes.map(|bytes| bytes / 4)),
+        trees_bytes: config.trees_bytes.or(config.resources.disk_bytes.map(|bytes| bytes / 4)),
         disk: Arc::new(disk),
         blobs: blobs.clone(),
         items: Arc::default(),

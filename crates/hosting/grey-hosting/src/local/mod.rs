@@ -28,6 +28,7 @@ use grey_node::error::NodeError;
 use grey_node::format::{check_format, check_local_directory};
 use grey_node::traces::SpanSource;
 use grey_replica::ServerOptions;
+use grey_server::intake::admission_options;
 use grey_server::messages::{Message, ProposalOutcome};
 use grey_server::node::{LocalParts, Node, NodeKind, NodeOptions};
 use grey_server::threads::refusal_recorder::record_last_refusals;
@@ -127,7 +128,7 @@ pub fn run_local(options: &LocalOptions, on_ready: Box<dyn FnOnce(&Ready) + '_>)
     let lock = DirectoryLock::take(&options.data_dir)?;
     lock.check_sockets()?;
     check_format(&options.data_dir)?;
-    let admission = options.intake.admission()?;
+    let admission = admission_options(options.intake);
     grey_node::clock::stay_on_machine(&host_name());
     let identity = Identity::open(&options.data_dir, wall_ms())?;
     let disk: Arc<dyn Disk> = Arc::new(

@@ -1,10 +1,10 @@
 //! Limits for submissions.
 
-use grey_core::RateLimit;
+use grey_core::limits;
 use grey_document::Section;
-use grey_replica::AdmissionOptions;
+use grey_health::AdmissionPolicyOptions;
 
-use crate::error::NodeError;
+use super::limits::amount;
 
 /// Limits for submissions. Unset fields have their defaults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -17,36 +17,8 @@ pub struct Intake {
     pub proposals: Option<u64>,
 }
 
-impl Intake {
-    /// The rate of tenants without a quota, if the operator has set one.
-    pub fn configured_rate(self) -> Option<RateLimit> {
-        self.tasks_per_second.or(self.burst_tasks)?;
-        self.admission().ok()?.rate
-    }
-
-    pub fn admission(self) -> Result<AdmissionOptions, NodeError> {
-        let mut admission = AdmissionOptions::default();
-        if let Some(rate) = &mut admission.rate {
-            rate.tasks_per_second = self.tasks_per_second.unwrap_or(rate.tasks_per_second);
-            rate.burst = self.burst_tasks.unwrap_or(rate.burst);
-            rate.validate().map_err(|problems| {
-                NodeError::Intake(problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
-            })?;
-        }
-        let most = admission.policy.capacity.shared.count;
-        if let Some(proposals) = self.proposals {
-            if !(1..=most).contains(&proposals) {
-                return Err(NodeError::Intake(format!(
-                    "{proposals} submissions may be in flight; it must be from 1 to {most}"
-                )));
-            }
-            admission.policy.capacity.shared.count = proposals;
-        }
-        Ok(admission)
-    }
-}
-
 pub(super) fn intake(mut section: Section<'_>) -> Intake {
+    // Saved files have `max_in_flight` as `under_way`.
     let in_flight = match (section.has("max_in_flight"), section.has("under_way")) {
         (false, true) => "under_way",
         (true, true) => {
@@ -56,21 +28,13 @@ pub(super) fn intake(mut section: Section<'_>) -> Intake {
         }
         (_, false) => "max_in_flight",
     };
+    // With more than the default, the consensus engine would refuse before admission control does.
+    let most_in_flight = AdmissionPolicyOptions::default().capacity.shared.count;
     let intake = Intake {
-        tasks_per_second: section.number("tasks_per_second"),
-        burst_tasks: section.number("burst_tasks"),
-        proposals: section.number(in_flight),
+        tasks_per_second: amount(&mut section, "tasks_per_second", 1, limits::RATE_TASKS_PER_SECOND),
+        burst_tasks: amount(&mut section, "burst_tasks", 1, limits::RATE_BURST_TASKS),
+        proposals: amount(&mut section, in_flight, 1, most_in_flight),
     };
-    let (unset, Intake { tasks_per_second, burst_tasks, proposals }) = (Intake::default(), intake);
-    for (key, alone) in [
-        ("tasks_per_second", Intake { tasks_per_second, ..unset }),
-        ("burst_tasks", Intake { burst_tasks, ..unset }),
-        (in_flight, Intake { proposals, ..unset }),
-    ] {
-        if let Err(error) = alone.admission() {
-            section.wrong(key, error.to_string());
-        }
-    }
     section.end();
     intake
 }

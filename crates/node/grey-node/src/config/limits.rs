@@ -2,10 +2,21 @@
 
 use grey_core::{SandboxLevel, TaskLimits, limits};
 use grey_document::{Section, words};
-use grey_exec::Allotment;
 use grey_io::units::size_bytes;
 
-fn amount(section: &mut Section<'_>, name: &'static str, least: u64, most: u64) -> Option<u64> {
+/// The settings that decide which part of its machine a worker offers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ResourceConfig {
+    pub cpu_millicores: Option<u64>,
+    pub memory_bytes: Option<u64>,
+    pub disk_bytes: Option<u64>,
+    /// The requests of the worker's pod.
+    pub requested_cpu_millicores: Option<u64>,
+    pub requested_memory_bytes: Option<u64>,
+}
+
+/// Reads a whole number from `least` to `most`.
+pub(super) fn amount(section: &mut Section<'_>, name: &'static str, least: u64, most: u64) -> Option<u64> {
     let number = section.number(name)?;
     if (least..=most).contains(&number) {
         return Some(number);
@@ -35,13 +46,13 @@ pub(super) fn default_limits(mut section: Section<'_>) -> TaskLimits {
 }
 
 /// Reads the keys of `[worker]` about its CPUs, memory and disk.
-pub(super) fn allotment(section: &mut Section<'_>) -> Allotment {
+pub(super) fn resources(section: &mut Section<'_>) -> ResourceConfig {
     let cpus = section.number("cpus");
     let cpu_millicores = cpus.and_then(|cpus| cpus.checked_mul(1_000)).filter(|cpu| *cpu > 0);
     if cpus.is_some() && cpu_millicores.is_none() {
         section.wrong("cpus", "it must be a number of cores, at least 1".to_owned());
     }
-    Allotment {
+    ResourceConfig {
         cpu_millicores,
         memory_bytes: section.parsed("memory", size_bytes),
         disk_bytes: section.parsed("disk", size_bytes),

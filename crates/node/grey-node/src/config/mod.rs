@@ -6,12 +6,15 @@ mod content;
 mod host_port;
 mod intake;
 mod limits;
+mod local;
 mod log;
 mod mounts;
 mod oidc;
 mod prices;
 mod retention;
+pub mod row;
 mod secrets;
+mod table;
 mod traces;
 mod webhooks;
 
@@ -31,20 +34,22 @@ use grey_api::DEFAULT_PORT;
 use grey_core::{Devices, GPU, OLDEST_FEATURE_LEVEL, SandboxLevel, TaskLimits, validate};
 use grey_document::{Location, Section, Setting, Settings};
 pub use grey_document::{SettingProblem as ConfigProblem, SettingsError as ConfigError};
-use grey_exec::{AddressRange, Allotment};
+use grey_exec::AddressRange;
 use grey_health::{DetectorOptions, HeartbeatOptions};
 use grey_io::text;
-use grey_io::units::{duration_ms, retention_ms, size_bytes};
+use grey_io::units::{duration_ms, size_bytes};
 use grey_proof::PriceList;
-use grey_replica::ExpiryOptions;
 pub use host_port::HostPort;
 pub use intake::Intake;
 use intake::intake;
+pub use limits::ResourceConfig;
+pub use local::LocalConfig;
 use log::log;
 pub use log::{LogConfig, LogFormat};
 pub use mounts::{MountConfig, all_labels};
 pub use oidc::{OidcProvider, OidcRule, RuleHolders, RuleTenant};
 pub use retention::{Retained, Retention, SECOND_MS, shown};
+pub use table::TABLES;
 pub use traces::{HTTP_PATH, TracesConfig};
 pub use webhooks::{WebhookHost, WebhookHosts};
 
@@ -156,8 +161,10 @@ pub struct ServerConfig {
     pub is_spare: bool,
     /// How long a voting server is lost before a spare replaces it, while this one leads.
     pub replace_lost_after_ms: u64,
-    /// The lost workers that are removed, while this server leads.
-    pub expiry: ExpiryOptions,
+    /// How long a worker is lost before it is removed, while this server leads.
+    pub expire_workers_after_ms: u64,
+    /// Whether all lost workers are removed, and not only those that have joined with a token for several.
+    pub expires_all_workers: bool,
     /// The size of the log after which it writes a checkpoint.
     pub checkpoint_bytes: u64,
     /// The highest feature level that it supports, to rehearse an upgrade; unset, it supports all that it can.
@@ -214,7 +221,7 @@ pub struct WorkerConfig {
     /// The same for the download caches of all users.
     pub download_cache_bytes: Option<u64>,
     /// The resources that it offers to tasks.
-    pub allotment: Allotment,
+    pub resources: ResourceConfig,
     /// How long copies of inputs and outputs stay after their last use.
     pub cache_time: Duration,
     /// Caps of tasks at the level `limits` that name none.
@@ -370,7 +377,9 @@ impl Configuration {
             let attestation = attestation::attestation(root.section("attestation"));
             let of_server =
                 self.settings.text(&["server", "data_dir"]).and_then(|text| directory(&text).ok());
-            let config = worker(root.section("worker"), of_server.as_deref(), log, traces);
+            let mut section = root.section("worker");
+            let data_dir = section.required("data_dir", "\"/var/lib/grey/worker\"", directory);
+            let config = worker(section, data_dir, of_server.as_deref(), log, traces);
             let config = config.map(|config| WorkerConfig { attestation, ..config });
             root.section("server");
             // A worker ignores the settings for backups, content, the key of secrets, webhooks and logins.
@@ -450,7 +459,7 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
         }
     };
     let join = join(section.section("join"));
-    let retention = retention(section.section("retention"));
+    let retention = retention::retention(section.section("retention"));
     let certificate = certificate(&mut section);
     let certificate_names = host_port::certificate_names(&mut section);
     let prices = prices::prices(section.section("prices"));
@@ -460,10 +469,9 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
     let is_spare = section.flag("spare").unwrap_or(false);
     let replace_lost_after_ms =
         section.parsed("replace_lost_after", replace_lost_after_ms).unwrap_or(REPLACE_LOST_AFTER_MS);
-    let expiry = ExpiryOptions {
-        after_ms: section.parsed("expire_workers_after", duration_ms).unwrap_or(EXPIRE_WORKERS_AFTER_MS),
-        of_all_workers: section.flag("expire_all_workers").unwrap_or(false),
-    };
+    let expire_workers_after_ms =
+        section.parsed("expire_workers_after", duration_ms).unwrap_or(EXPIRE_WORKERS_AFTER_MS);
+    let expires_all_workers = section.flag("expire_all_workers").unwrap_or(false);
     let feature_level_limit = feature_level_limit(&mut section);
     let metrics_listen = section.decimal("metrics_listen", metrics_listen);
     if let Some((metrics, listen)) = metrics_listen.zip(listen)
@@ -486,7 +494,8 @@ fn server(mut section: Section<'_>, log: LogConfig, traces: Option<TracesConfig>
         detector,
         is_spare,
         replace_lost_after_ms,
-        expiry,
+        expire_workers_after_ms,
+        expires_all_workers,
         checkpoint_bytes,
         feature_level_limit,
         metrics_listen,
@@ -558,12 +567,12 @@ fn feature_level_limit(section: &mut Section<'_>) -> Option<u16> {
 
 fn worker(
     mut section: Section<'_>,
+    data_dir: Option<PathBuf>,
     server_data_dir: Option<&Path>,
     log: LogConfig,
     traces: Option<TracesConfig>,
 ) -> Option<WorkerConfig> {
     let name = section.parsed("name", node_name).unwrap_or_else(host_name);
-    let data_dir = section.required("data_dir", "\"/var/lib/grey/worker\"", directory);
     // A worker that has joined knows the servers.
     let servers = if section.has("servers") { servers(&mut section) } else { Vec::new() };
     let token = token_source(&mut section);
@@ -596,7 +605,7 @@ fn worker(
     }
     let trees_bytes = section.parsed("trees_size", size_bytes);
     let download_cache_bytes = section.parsed("download_cache_size", size_bytes);
-    let allotment = limits::allotment(&mut section);
+    let resources = limits::resources(&mut section);
     let cache_time = section.parsed("cache_time", duration_ms).map_or(CACHE_TIME, Duration::from_millis);
     let default_limits = limits::default_limits(section.section("limits"));
     let network_allow = network_allow(section.section("network"));
@@ -632,7 +641,7 @@ fn worker(
         hidden,
         trees_bytes,
         download_cache_bytes,
-        allotment,
+        resources,
         cache_time,
         default_limits,
         network_allow,
@@ -684,22 +693,6 @@ fn token_source(section: &mut Section<'_>) -> Option<TokenSource> {
         section.wrong("token", "`token` and `token_file` exclude one another");
     }
     text.or(file)
-}
-
-fn retention(mut section: Section<'_>) -> Retention {
-    let usual = Retention::default();
-    let retention = Retention {
-        logs_ms: section.parsed("logs", retention_ms).unwrap_or(usual.logs_ms),
-        results_ms: section.parsed("results", retention_ms).unwrap_or(usual.results_ms),
-        history_ms: section.parsed("history", retention_ms).unwrap_or(usual.history_ms),
-        inputs_ms: section.parsed("inputs", retention_ms).unwrap_or(usual.inputs_ms),
-        audit_ms: section.parsed("audit", retention_ms).unwrap_or(usual.audit_ms),
-    };
-    for (key, problem) in retention.problems("") {
-        section.wrong(key, format!("it {problem}"));
-    }
-    section.end();
-    retention
 }
 
 fn certificate(section: &mut Section<'_>) -> Option<CertificateFiles> {
@@ -754,10 +747,7 @@ fn listen_with_port(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// The address for metrics: an address and a port, or a port of the loopback interface.
-///
-/// # Errors
-/// The expected form.
-pub fn metrics_listen(text: &str) -> Result<SocketAddr, String> {
+fn metrics_listen(text: &str) -> Result<SocketAddr, String> {
     match text.parse::<u16>() {
         Ok(0) => {
             Err("the port must be a number from 1 to 65535, because other programs must know it".to_owned())

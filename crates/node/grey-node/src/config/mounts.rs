@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use grey_core::{DeclaredMount, is_mount_name, limits};
 use grey_document::Section;
 
-use super::{ConfigError, Configuration, directory};
+use super::directory;
 
 /// The most directories of a worker. They share its labels with those of the operator.
 const MAX_MOUNTS: usize = limits::MOUNTS;
@@ -22,19 +22,6 @@ pub struct MountConfig {
     pub writable: bool,
     /// The tenants whose tasks may use it; `None` for all.
     pub tenants: Option<Vec<String>>,
-}
-
-impl Configuration {
-    /// Reads the directories of a worker alone, whose data is in `data_dir`.
-    ///
-    /// # Errors
-    /// All errors in them.
-    pub fn mounts(&self, data_dir: &Path) -> Result<Vec<MountConfig>, ConfigError> {
-        self.settings.read(|mut root| {
-            let found = mounts(root.section("worker").section("mounts"), &[Some(data_dir)]);
-            Some(found)
-        })
-    }
 }
 
 /// Reads `[worker.mounts]`. A directory that shows Grey's own data is refused.

@@ -2,6 +2,7 @@
 
 pub use grey_core::Retained;
 use grey_core::{RetentionRow, limits};
+use grey_document::{Section, words};
 
 use crate::error::NodeError;
 
@@ -48,6 +49,13 @@ impl Retention {
         }
     }
 
+    /// The defaults, with some times replaced.
+    pub fn with(times_ms: &[(Retained, u64)]) -> Retention {
+        let mut row = RetentionRow::default();
+        row.times_ms.extend(times_ms.iter().copied());
+        Retention::of(&row)
+    }
+
     pub fn time_ms(&self, retained: Retained) -> u64 {
         match retained {
             Retained::Logs => self.logs_ms,
@@ -70,7 +78,7 @@ impl Retention {
     }
 
     /// The name of each wrong time, with the rest of a sentence about it. Names in the sentence begin with `prefix`.
-    pub(super) fn problems(&self, prefix: &str) -> Vec<(&'static str, String)> {
+    fn problems(&self, prefix: &str) -> Vec<(&'static str, String)> {
         let mut found = Vec::new();
         for (name, given_ms, shortest_ms) in [
             ("logs", self.logs_ms, limits::MIN_RETENTION_MS),
@@ -96,6 +104,33 @@ impl Retention {
         }
         found
     }
+}
+
+/// Reads the table `[server.retention]`.
+pub(super) fn retention(mut section: Section<'_>) -> Retention {
+    let retention = Retention::with(&given_times(&mut section));
+    for (key, problem) in retention.problems("") {
+        section.wrong(key, format!("it {problem}"));
+    }
+    section.end();
+    retention
+}
+
+/// Reads the times that this table has, in milliseconds, without their bounds.
+pub(super) fn given_times(section: &mut Section<'_>) -> Vec<(Retained, u64)> {
+    let mut times = Vec::new();
+    for (key, retained) in [
+        ("logs", Retained::Logs),
+        ("results", Retained::Results),
+        ("history", Retained::History),
+        ("inputs", Retained::Inputs),
+        ("audit", Retained::Audit),
+    ] {
+        if let Some(time_ms) = section.parsed(key, words::retention_ms) {
+            times.push((retained, time_ms));
+        }
+    }
+    times
 }
 
 #[cfg(test)]
