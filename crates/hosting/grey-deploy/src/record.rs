@@ -274,7 +274,8 @@ impl Record {
             host.is_worker = false;
         }
         // A restore chooses the servers once it has succeeded.
-        self.choose_servers(wish.servers.filter(|_| wish.restore.is_none()))
+        let servers = if wish.restore.is_some() { None } else { wish.servers };
+        self.choose_servers(servers)
     }
 
     /// Takes back the options of a command for a host that has not accepted them, so that they block no later command.

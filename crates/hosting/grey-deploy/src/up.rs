@@ -287,7 +287,7 @@ impl<'a> Run<'a> {
             secrets_keys::keep(&directory, &keys)?;
         }
         // Among several keys, some were replaced. Servers get the present one from each other.
-        self.secrets_key = keys.first().copied().filter(|_| keys.len() == 1);
+        self.secrets_key = if keys.len() == 1 { keys.first().copied() } else { None };
         Ok(())
     }
 
@@ -417,7 +417,7 @@ impl<'a> Run<'a> {
         let join_token = Run::invitation(&client, reached, role).await?;
         let node = self.record.spec(host, role);
         let own_url = [format!("https://{}", node.endpoint)];
-        let secrets_key = self.secrets_key.filter(|_| role == Role::Server);
+        let secrets_key = if role == Role::Server { self.secrets_key } else { None };
         let mut started: Started =
             reached.ask(Action::Start { node, join_token, may_restart: self.may_restart, secrets_key })?;
         if !is_current {

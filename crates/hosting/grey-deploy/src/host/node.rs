@@ -207,7 +207,7 @@ impl<'a> Node<'a> {
         self.create_directory()?;
         join_token.iter().try_for_each(|token| account::write(&self.file("token"), token, 0o600, account))?;
         let (text, configuration) = self.configure(spec, account)?;
-        let server = configuration.server().ok().filter(|_| self.role == Role::Server);
+        let server = if self.role == Role::Server { configuration.server().ok() } else { None };
         // An operator with a key file of their own wants no key in the data directory.
         if let Some(key) = secrets_key
             && server.as_ref().is_some_and(|server| server.secrets_key_file.is_none())
