@@ -171,7 +171,7 @@ fn rekey_without_majority_keeps_old_key_and_can_be_repeated() {
     let others: Vec<&str> = ["s1", "s2", "s3"].into_iter().filter(|name| **name != leads).collect();
     // When: neither follower can store the key.
     for name in &others {
-        std::fs::create_dir(cluster.path(name).join("authority.next.new")).unwrap();
+        std::fs::create_dir(cluster.path(name).join("authority.next")).unwrap();
     }
     let refused = rekey(&cluster, &cluster.path("root.key"));
     // Then: the replacement is refused, and the old key stays in use.
@@ -186,7 +186,7 @@ fn rekey_without_majority_keeps_old_key_and_can_be_repeated() {
     cluster.start_server(&leads);
     wait_until("somebody leads", || leader(&cluster).is_some());
     for name in &others {
-        std::fs::remove_dir(cluster.path(name).join("authority.next.new")).unwrap();
+        std::fs::remove_dir(cluster.path(name).join("authority.next")).unwrap();
     }
     let first = issuer(&cluster, "w1");
     wait_until("all servers have the same state", || cluster.states_agree(3));
@@ -263,7 +263,9 @@ fn unstorable_certificate_is_used_and_requested_only_once() {
         log.lines().filter(|line| what.iter().all(|what| line.contains(what))).count()
     };
     // When: the server needs another certificate, and cannot store it.
-    std::fs::create_dir(cluster.path("s1").join("tls.chain.new")).unwrap();
+    let chain = cluster.path("s1").join("tls.chain");
+    std::fs::remove_file(&chain).unwrap();
+    std::fs::create_dir(&chain).unwrap();
     rekeyed(&cluster, 2);
     wait_until("it has tried to keep it twice", || said(&["in use but could not be stored"]) >= 2);
     // Then: it uses the certificate all the same.
@@ -275,7 +277,7 @@ fn unstorable_certificate_is_used_and_requested_only_once() {
     let asked = || said(&["a node renewed its certificate", "name=\"s1\""]);
     assert_eq!(asked(), 1, "{}", cluster.said("s1"));
     // When: the server can write again. Then: it stores the certificate that it has.
-    std::fs::remove_dir(cluster.path("s1").join("tls.chain.new")).unwrap();
+    std::fs::remove_dir(&chain).unwrap();
     wait_for_next(&cluster, &["s1"], &first);
     assert_eq!(asked(), 1, "{}", cluster.said("s1"));
 }

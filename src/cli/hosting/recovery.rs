@@ -1,6 +1,6 @@
 //! `grey cluster snapshot`, `restore` and `recover`: backups and disaster recovery.
 
-use std::fs::{File, OpenOptions, Permissions, TryLockError};
+use std::fs::{OpenOptions, Permissions, TryLockError};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use grey_client::system::block_on;
 use grey_client::{NoticeKind, Reporter, harmless, units};
 use grey_deploy::{RestoreOrder, RestoreOutcome, Restorer};
 use grey_hosting::Restored as RestoredServer;
+use grey_io::atomic_file::sync_directory;
 use grey_proof::{Digest, SigningKey};
 use grey_server::backup::{Header, SnapshotSummary, has_lost_blobs};
 use grey_server::secrets::SecretsKey;
@@ -188,6 +189,8 @@ async fn fetch(
     earlier_cluster: Option<Digest>,
 ) -> Result<(PathBuf, SnapshotSummary), Error> {
     let mut body = client.open(calls::download_cluster_snapshot()).await?;
+    // Unlike the random name of an `AtomicFile`, a fixed one lets a second command see the lock, and reuse the space of
+    // a killed one.
     let unfinished = file.with_added_extension(UNFINISHED);
     let failed = |error: std::io::Error| Error::io("write", unfinished.display(), &error);
     // A backup is as confidential as a server's data directory. A leftover unfinished file may have wider permissions.
@@ -221,7 +224,7 @@ async fn fetch(
     let (name, summary) = checked.inspect_err(|_| drop(std::fs::remove_file(&unfinished)))?;
     // Sync the directory: a power failure could otherwise lose the new name.
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let renamed = std::fs::rename(&unfinished, &name).and_then(|()| File::open(folder)?.sync_all());
+    let renamed = std::fs::rename(&unfinished, &name).and_then(|()| sync_directory(folder));
     renamed.map(|()| (name, summary)).map_err(failed)
 }
 

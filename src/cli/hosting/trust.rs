@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_attest::tpm::{RecordedQuote, is_quote, verify_recorded};
-use grey_attest::{
-    DcapEvidence, HexDigest, RootClass, TcbLevel, TrustPolicy, Verified, kind_of, verify_dcap,
-};
+use grey_attest::{DcapEvidence, RootClass, TcbLevel, TrustPolicy, Verified, kind_of, verify_dcap};
 use grey_client::clock::{time_ms, wall_ms};
 use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::files::reading::read_policy_text;
@@ -187,12 +185,8 @@ struct Appraised {
 fn binary(bytes: Vec<u8>) -> Vec<u8> {
     let text: String = text::decode(bytes.clone()).unwrap_or_default().split_whitespace().collect();
     let text = text.strip_prefix("0x").unwrap_or(&text);
-    let pairs = text.as_bytes().chunks(2).map(|pair| {
-        let pair = core::str::from_utf8(pair).ok()?;
-        HexDigest::<1>::parse(pair).ok().map(|HexDigest([byte])| byte)
-    });
-    match pairs.collect::<Option<Vec<u8>>>() {
-        Some(decoded) if !decoded.is_empty() => decoded,
+    match hex::decode(text) {
+        Ok(decoded) if !decoded.is_empty() => decoded,
         _ => bytes,
     }
 }

@@ -8,6 +8,8 @@ use tempfile::NamedTempFile;
 
 /// The end of the name of a file that is still being written. A killed process leaves such a file behind.
 pub const UNFINISHED_SUFFIX: &str = ".new";
+/// The beginning of that name, which tells it from the files of others.
+const UNFINISHED_PREFIX: &str = ".grey-";
 
 /// Who may read a new file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +39,7 @@ impl AtomicFile {
         }
         // Unlike `tempfile_in`, this adds no temporary name to an error, and callers name the file that users know.
         let temporary = tempfile::Builder::new()
+            .prefix(UNFINISHED_PREFIX)
             .suffix(UNFINISHED_SUFFIX)
             .make_in(directory_of(path), |temporary| options.open(temporary))?;
         Ok(AtomicFile { temporary, path: path.to_owned() })
@@ -83,6 +86,19 @@ pub fn write_cached(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = AtomicFile::create(path, Readers::Owner)?;
     file.write_all(bytes)?;
     file.commit_without_sync()
+}
+
+/// Removes the files that killed processes have left unfinished in a directory. No other process may be writing there.
+pub fn remove_unfinished(directory: &Path) -> io::Result<()> {
+    for entry in directory.read_dir()? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        if name.starts_with(UNFINISHED_PREFIX) && name.ends_with(UNFINISHED_SUFFIX) {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
 }
 
 /// Makes the new names in a directory durable.

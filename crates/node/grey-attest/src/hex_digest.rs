@@ -27,20 +27,15 @@ impl<const N: usize> HexDigest<N> {
             return Err(format!("{text:?} has {} hexadecimal digits, expected {expected}", digits.len()));
         }
         let mut bytes = [0; N];
-        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = core::str::from_utf8(pair)
-                .ok()
-                .filter(|pair| pair.bytes().all(|digit| digit.is_ascii_hexdigit()))
-                .and_then(|pair| u8::from_str_radix(pair, 16).ok())
-                .ok_or_else(|| format!("{text:?} has a character that is not a hexadecimal digit"))?;
-        }
+        hex::decode_to_slice(digits, &mut bytes)
+            .map_err(|_| format!("{text:?} has a character that is not a hexadecimal digit"))?;
         Ok(HexDigest(bytes))
     }
 }
 
 impl<const N: usize> fmt::Display for HexDigest<N> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(out, "{byte:02x}"))
+        out.write_str(&hex::encode(self.0))
     }
 }
 

@@ -1,11 +1,11 @@
 //! Small files of a data directory, written atomically and durably.
 
-use std::fs::{File, OpenOptions};
-use std::io::{Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use grey_io::atomic_file::{self, Readers};
 use grey_proof::{Digest, SigningKey};
 use grey_store::{DirectoryLock, StoreError};
 
@@ -52,22 +52,21 @@ pub fn root_key_in(path: &Path) -> Result<SigningKey, NodeError> {
 
 /// Writes a file atomically and durably. Only its owner can read it.
 pub fn write_new(directory: &Path, name: &str, content: &[u8]) -> Result<(), NodeError> {
-    let (path, temporary) = (directory.join(name), directory.join(format!("{name}.new")));
-    let write = || -> std::io::Result<()> {
-        let mut file =
-            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        std::fs::rename(&temporary, &path)?;
-        File::open(directory)?.sync_all()
-    };
-    write().map_err(NodeError::io("write", path.display()))
+    let path = directory.join(name);
+    atomic_file::write(&path, content, Readers::Owner).map_err(NodeError::io("write", path.display()))
 }
 
 /// Makes a rename durable.
 pub fn sync_directory(directory: &Path) -> Result<(), NodeError> {
-    let synced = File::open(directory).and_then(|opened| opened.sync_all());
-    synced.map_err(NodeError::io("sync", directory.display()))
+    atomic_file::sync_directory(directory).map_err(NodeError::io("sync", directory.display()))
+}
+
+/// Removes the files that a killed process was writing, because they may hold keys. The caller has the lock.
+pub fn remove_unfinished(directory: &Path) {
+    // Nothing reads these files, so they never keep a node from starting.
+    if let Err(error) = atomic_file::remove_unfinished(directory) {
+        tracing::warn!(%error, directory = %directory.display(), "cannot remove unfinished files");
+    }
 }
 
 /// Locks a node's data directory. A process that was killed a moment ago holds the lock until its last thread has ended.

@@ -1,12 +1,15 @@
 //! The format of a data directory's records.
 
 use std::fs::File;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::Path;
 use std::time::Duration;
 
+use grey_io::atomic_file::{self, Readers};
+
 use crate::credentials::NODE_FILE;
 use crate::error::NodeError;
+use crate::files::remove_unfinished;
 
 /// The file with the format's number.
 pub const FORMAT_FILE: &str = "format";
@@ -87,9 +90,10 @@ pub fn check_restore(data_dir: &Path) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Refuses a directory whose records this version cannot read, and marks a new one.
+/// Refuses a directory whose records this version cannot read, and marks a new one. The caller has its lock.
 pub fn check_format(data_dir: &Path) -> Result<(), NodeError> {
     check_restore(data_dir)?;
+    remove_unfinished(data_dir);
     let path = data_dir.join(FORMAT_FILE);
     let shown = path.display().to_string();
     let found = match std::fs::read_to_string(&path) {
@@ -101,9 +105,7 @@ pub fn check_format(data_dir: &Path) -> Result<(), NodeError> {
         Err(_) if data_dir.join(FIRST_FILE).exists() => "1".to_owned(),
         Err(_) => {
             check_foreign_files(data_dir)?;
-            let written = File::create(&path)
-                .and_then(|mut file| writeln!(file, "{FORMAT}").and_then(|()| file.sync_all()))
-                .and_then(|()| File::open(data_dir)?.sync_all());
+            let written = atomic_file::write(&path, format!("{FORMAT}\n").as_bytes(), Readers::Umask);
             return written.map_err(NodeError::io("write", shown));
         }
     };
@@ -111,4 +113,26 @@ pub fn check_format(data_dir: &Path) -> Result<(), NodeError> {
         return Ok(());
     }
     Err(NodeError::Format { directory: data_dir.display().to_string(), found, supported: FORMAT })
+}
+
+#[cfg(test)]
+mod tests {
+    use grey_io::atomic_file::AtomicFile;
+
+    use super::*;
+
+    #[test]
+    fn format_check_removes_the_unfinished_files_of_a_killed_process_and_no_others() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("grey.toml.new"), "").unwrap();
+        // The first process dies in a new directory, and the second in a marked one.
+        for name in [FORMAT_FILE, "root.key"] {
+            std::mem::forget(AtomicFile::create(&directory.path().join(name), Readers::Owner).unwrap());
+            check_format(directory.path()).unwrap();
+            let entries = directory.path().read_dir().unwrap();
+            let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+            names.sort();
+            assert_eq!(names, [FORMAT_FILE, "grey.toml.new"]);
+        }
+    }
 }

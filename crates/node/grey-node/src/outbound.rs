@@ -12,7 +12,7 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, Proxy, Response, Url};
 use tokio::time::{timeout, timeout_at};
 use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore};
 
 use crate::node_client::root_of;
 
@@ -163,7 +163,7 @@ impl Outbound {
             format!("the request was not answered: {cause}")
         } else if error.is_timeout() {
             format!("{host} did not accept the connection within {} s", self.connect_timeout.as_secs())
-        } else if cause.contains("UnknownIssuer") && matches!(self.roots, Roots::Machine(_)) {
+        } else if is_unknown_issuer(&error) && matches!(self.roots, Roots::Machine(_)) {
             format!(
                 "TLS failed: {cause}; an operator can install the package ca-certificates on the servers, or name the \
                  root certificate in their SSL_CERT_FILE"
@@ -200,6 +200,18 @@ impl Roots {
         *roots = has_roots.then(|| (Instant::now(), config.clone()));
         Ok(config)
     }
+}
+
+/// Whether a connection has failed because the host's certificate leads to no trusted root.
+fn is_unknown_issuer(error: &(dyn std::error::Error + 'static)) -> bool {
+    if let Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) = error.downcast_ref() {
+        return true;
+    }
+    // The `source` of an `io::Error` skips the error that it wraps.
+    if let Some(wrapped) = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+        return is_unknown_issuer(wrapped);
+    }
+    error.source().is_some_and(is_unknown_issuer)
 }
 
 /// The URL as the HTTP client reads it. All checks of addresses use its host: the client takes a name such as `0x7f.1`
@@ -363,6 +375,24 @@ mod tests {
             let (status, read) = answered.unwrap();
             assert_eq!((status, read.ok()), (StatusCode::OK, body));
         }
+    }
+
+    #[tokio::test]
+    async fn certificate_of_an_unknown_issuer_is_explained() {
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+        let params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
+        let chain = vec![params.self_signed(&key).unwrap().der().clone()];
+        let config = rustls::ServerConfig::builder()
+            .with_no_client_auth()
+            .with_single_cert(chain, key.serialize_der().try_into().unwrap())
+            .unwrap();
+        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+        let (listener, address) = listener().await;
+        let serve = async { drop(acceptor.accept(listener.accept().await.unwrap().0).await) };
+        let url = format!("https://{address}");
+        let (answered, ()) = tokio::join!(get(&url, 0), serve);
+        let failure = answered.unwrap_err();
+        assert!(failure.contains("SSL_CERT_FILE"), "{failure}");
     }
 
     #[tokio::test]

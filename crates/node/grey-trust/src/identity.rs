@@ -83,9 +83,7 @@ impl TlsIdentity {
     }
 
     fn certified(&self) -> Result<CertifiedKey, TrustError> {
-        let rustls::pki_types::PrivateKeyDer::Pkcs8(key) = private_key(&self.seed) else {
-            return Err(TrustError::Unreadable("key"));
-        };
+        let key = private_key(&self.seed).map_err(|_| TrustError::Unreadable("key"))?;
         let chain = self.chain.iter().map(|der| CertificateDer::from(der.clone())).collect();
         Ok(CertifiedKey::new(chain, any_eddsa_type(&key)?))
     }

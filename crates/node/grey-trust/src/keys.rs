@@ -1,17 +1,31 @@
 //! Keys in the formats of X.509 and TLS.
 
 use grey_proof::{Digest, SigningKey};
+use pkcs8::der::Encode;
+use pkcs8::der::asn1::OctetStringRef;
+use pkcs8::{AlgorithmIdentifierRef, ObjectIdentifier, PrivateKeyInfo, SubjectPublicKeyInfoRef};
 use rcgen::{PKCS_ED25519, PublicKeyData, SignatureAlgorithm, SubjectPublicKeyInfo};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use zeroize::Zeroizing;
 
 use crate::error::TrustError;
 
-/// The bytes before an Ed25519 seed of 32 bytes in PKCS #8 (RFC 8410, section 7).
-const PKCS8_PREFIX: [u8; 16] =
-    [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
-/// The bytes before an Ed25519 public key of 32 bytes in a SubjectPublicKeyInfo (RFC 8410, section 4).
-const SPKI_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+/// The algorithm of all keys of a cluster (RFC 8410, section 3).
+const ED25519: AlgorithmIdentifierRef<'static> =
+    AlgorithmIdentifierRef { oid: ObjectIdentifier::new_unwrap("1.3.101.112"), parameters: None };
+
+/// An Ed25519 public key, which `rcgen` can encode.
+struct PublicKey<'a>(&'a [u8; 32]);
+
+impl PublicKeyData for PublicKey<'_> {
+    fn der_bytes(&self) -> &[u8] {
+        self.0
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &PKCS_ED25519
+    }
+}
 
 /// A key that signs certificates.
 pub(crate) struct Signing<'a> {
@@ -43,18 +57,23 @@ impl rcgen::SigningKey for Signing<'_> {
 
 /// The SubjectPublicKeyInfo of an Ed25519 key.
 pub(crate) fn spki(public: &[u8; 32]) -> Vec<u8> {
-    [SPKI_PREFIX.as_slice(), public].concat()
+    PublicKey(public).subject_public_key_info()
 }
 
 /// The Ed25519 key of a SubjectPublicKeyInfo. A cluster uses no other kind of key.
 pub(crate) fn ed25519_of(spki: &[u8]) -> Option<[u8; 32]> {
-    spki.strip_prefix(SPKI_PREFIX.as_slice())?.try_into().ok()
+    let info = SubjectPublicKeyInfoRef::try_from(spki).ok()?;
+    if info.algorithm != ED25519 {
+        return None;
+    }
+    info.subject_public_key.as_bytes()?.try_into().ok()
 }
 
 /// A private key for TLS.
-pub(crate) fn private_key(seed: &[u8; 32]) -> PrivateKeyDer<'static> {
-    let encoded = Zeroizing::new([PKCS8_PREFIX.as_slice(), seed].concat());
-    PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(encoded.to_vec()))
+pub(crate) fn private_key(seed: &[u8; 32]) -> pkcs8::der::Result<PrivatePkcs8KeyDer<'static>> {
+    // The key is an octet string inside another one (RFC 8410, section 7).
+    let inner = Zeroizing::new(OctetStringRef::new(seed)?.to_der()?);
+    Ok(PrivateKeyInfo::new(ED25519, &inner).to_der()?.into())
 }
 
 /// The SubjectPublicKeyInfo in a certificate.
@@ -97,4 +116,25 @@ pub(crate) fn key_of_request(request: &[u8]) -> Result<SubjectPublicKeyInfo, Tru
     }
     .ok_or_else(|| TrustError::Certificate("its key is not Ed25519".to_owned()))?;
     Ok(SubjectPublicKeyInfo::from_der(&spki(&raw))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Stored digests of keys depend on these bytes (RFC 8410, sections 4 and 7).
+    #[test]
+    fn keys_have_the_encodings_of_the_standard() {
+        let key = [7; 32];
+        let public = [b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00".as_slice(), &key].concat();
+        let private =
+            [b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20".as_slice(), &key].concat();
+        assert_eq!(spki(&key), public);
+        assert_eq!(private_key(&key).unwrap().secret_pkcs8_der(), private);
+        assert_eq!(ed25519_of(&public), Some(key));
+        let mut x25519 = public.clone();
+        x25519[8] = 0x6e;
+        assert_eq!(ed25519_of(&x25519), None);
+        assert_eq!(ed25519_of(&[public, vec![0]].concat()), None);
+    }
 }

@@ -1,10 +1,12 @@
 //! The Unix user of a node, and its files.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, lchown};
 use std::path::Path;
 use std::process::Command;
+
+use grey_io::atomic_file::{AtomicFile, Readers};
 
 use super::error::HostError;
 use super::service::run;
@@ -54,15 +56,14 @@ impl Account {
 
 /// Replaces a file atomically.
 pub(super) fn write(path: &Path, text: &str, mode: u32, owner: Option<Account>) -> Result<(), HostError> {
-    let temporary = path.with_added_extension("new");
     let write = || {
-        // An interrupted command may have left one.
-        drop(fs::remove_file(&temporary));
-        let mut file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
-        owner.iter().try_for_each(|owner| fchown(&file, Some(owner.uid), Some(owner.gid)))?;
+        let mut file = AtomicFile::create(path, Readers::Owner)?;
+        if let Some(owner) = owner {
+            fchown(file.file(), Some(owner.uid), Some(owner.gid))?;
+        }
+        file.file().set_permissions(Permissions::from_mode(mode))?;
         file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
+        file.commit()
     };
     write().map_err(HostError::io("write", path))
 }

@@ -1,8 +1,9 @@
 //! Numbers of a worker's starts. The cluster refuses a lower one than it has seen.
 
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::path::Path;
+
+use grey_io::atomic_file::{self, Readers};
 
 /// The file with the number of the last start.
 const INCARNATION_FILE: &str = "incarnation";
@@ -14,15 +15,7 @@ pub(super) fn next_incarnation(directory: &Path, now_ms: u64) -> u64 {
     // Earlier versions have no such file.
     let last = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u64>().ok());
     let next = last.map_or(now_ms, |last| now_ms.max(last.saturating_add(1)));
-    let part = path.with_extension("part");
-    let write = || -> std::io::Result<()> {
-        let mut file = File::create(&part)?;
-        writeln!(file, "{next}")?;
-        file.sync_all()?;
-        fs::rename(&part, &path)?;
-        File::open(directory)?.sync_all()
-    };
-    if let Err(error) = write() {
+    if let Err(error) = atomic_file::write(&path, format!("{next}\n").as_bytes(), Readers::Umask) {
         tracing::warn!(%error, file = %path.display(), "cannot save the worker's start counter");
     }
     next
@@ -41,7 +34,8 @@ mod tests {
         fs::write(directory.path().join(INCARNATION_FILE), "").unwrap();
         assert_eq!(next(7_000), 7_000);
         // The file cannot be written. The worker starts nevertheless.
-        fs::create_dir(directory.path().join("incarnation.part")).unwrap();
+        fs::remove_file(directory.path().join(INCARNATION_FILE)).unwrap();
+        fs::create_dir(directory.path().join(INCARNATION_FILE)).unwrap();
         assert_eq!(next(8_000), 8_000);
     }
 }

@@ -12,7 +12,7 @@ use grey_node::clock::wall_ms;
 use grey_node::config::ServerConfig;
 use grey_node::credentials::{NodeCredentials, certificate_id};
 use grey_node::error::NodeError;
-use grey_node::files::{sync_directory, write_new};
+use grey_node::files::{remove_unfinished, sync_directory, write_new};
 use grey_node::format::{FORMAT_FILE, RESTORING_FILE, check_format, check_restore};
 use grey_node::found::{FirstServer, Founded, Origin};
 use grey_node::random::random;
@@ -134,6 +134,7 @@ pub fn restore(
     }
     let _lock = DirectoryLock::take(directory)?;
     check_restore(directory)?;
+    remove_unfinished(directory);
     // A server that was started too early leaves these.
     let is_unused = |path: &PathBuf| path.ends_with(FORMAT_FILE) || path.ends_with("node.key");
     if !contents(directory)?.iter().all(is_unused) {

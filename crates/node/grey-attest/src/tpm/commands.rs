@@ -4,6 +4,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use grey_io::backoff::Backoff;
 use tpm2_protocol::basic::{TpmHandle, TpmUint32};
 use tpm2_protocol::constant::TPM_MAX_COMMAND_SIZE;
 use tpm2_protocol::data::{
@@ -29,6 +30,9 @@ use super::template::EndorsementTemplate;
 const BUSY_CODES: [u32; 3] = [0x908, 0x90a, 0x922];
 /// The attempts of one command, with a growing pause of up to 1.3 s in between.
 const MAX_ATTEMPTS: u32 = 8;
+/// The first and the longest wait between attempts.
+const MIN_BUSY_WAIT: Duration = Duration::from_millis(20);
+const MAX_BUSY_WAIT: Duration = Duration::from_secs(2);
 /// The most bytes of one read of a module's memory, which every module supports.
 const MEMORY_READ_BYTES: u16 = 512;
 /// The registers whose values fit into one response.
@@ -62,6 +66,7 @@ impl Module {
         let mut writer = TpmWriter::new(&mut buffer);
         tpm_marshal_command(command, tag, authorizations, &mut writer).map_err(unreadable)?;
         let mut attempt = 0;
+        let mut waits = Backoff::new(MIN_BUSY_WAIT, MAX_BUSY_WAIT);
         loop {
             let response = self.device.exchange(&name, writer.as_bytes())?;
             let code = match response[..] {
@@ -70,7 +75,7 @@ impl Module {
             };
             attempt += 1;
             if BUSY_CODES.contains(&code) && attempt < MAX_ATTEMPTS {
-                thread::sleep(Duration::from_millis(10 << attempt));
+                thread::sleep(waits.next_wait());
             } else if code != 0 {
                 let reason =
                     TpmRc::try_from(code).map_or("an unknown code".to_owned(), |code| code.to_string());

@@ -1,10 +1,13 @@
 //! Export by OTLP over HTTP, with protobuf.
+//!
+//! The HTTP exporter of `opentelemetry-otlp` reports every failed connection as "network error", so that an operator
+//! cannot tell a wrong name from a refused certificate. For TLS it also needs a second version of `reqwest`.
 
 use core::fmt;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Uri, header};
-use grey_api::Trust;
+use grey_api::{Trust, percent_decoded};
 use grey_core::WebhookUrl;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::transform::common::tonic::ResourceAttributesWithSchema;
@@ -40,29 +43,11 @@ impl fmt::Debug for HttpExporter {
     }
 }
 
-/// Replaces `%20` and the like. `None` if an escape is incomplete.
-fn unescaped(text: &str) -> Option<Vec<u8>> {
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
-    while let Some((first, after)) = rest.split_first() {
-        let (byte, left) = match (first, after) {
-            (b'%', [high, low, left @ ..]) => {
-                let digit = |digit: &u8| char::from(*digit).to_digit(16);
-                (u8::try_from(digit(high)? << 4 | digit(low)?).ok()?, left)
-            }
-            (b'%', _) => return None,
-            (other, left) => (*other, left),
-        };
-        bytes.push(byte);
-        rest = left;
-    }
-    Some(bytes)
-}
-
 /// Reads `name=value,name=value`. Entries that are no headers are left out.
 pub(super) fn headers(text: &str) -> HeaderMap {
     let pair = |entry: &str| {
         let (name, value) = entry.split_once('=')?;
-        let mut value = HeaderValue::from_bytes(&unescaped(value.trim())?).ok()?;
+        let mut value = HeaderValue::try_from(percent_decoded(value.trim())).ok()?;
         value.set_sensitive(true);
         Some((HeaderName::try_from(name.trim()).ok()?, value))
     };

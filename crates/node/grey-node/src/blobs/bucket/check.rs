@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grey_api::health::Condition;
+use grey_io::backoff::Backoff;
 use object_store::path::Path;
 use reqwest::Method;
 use tokio::sync::watch;
@@ -117,7 +118,8 @@ impl Bucket {
 
     /// Checks at the start, after a refusal, and for as long as the store lacks something.
     async fn keep_checking(&self, found: &watch::Sender<Lacks>) {
-        let (reach, mut pause) = (&self.store.requests.reach, MIN_CHECK_PAUSE);
+        let reach = &self.store.requests.reach;
+        let mut pauses = Backoff::new(MIN_CHECK_PAUSE, MAX_CHECK_PAUSE);
         loop {
             reach.until_reached().await;
             let lacks = tokio::select! {
@@ -128,21 +130,21 @@ impl Bucket {
                 found.send_replace(lacks);
                 sleep(MAX_CHECK_PAUSE).await;
                 reach.refusal.notified().await;
-                pause = MIN_CHECK_PAUSE;
+                pauses.reset();
                 continue;
             }
             // A lack counts when 2 checks in a row find one, and no outage explains them.
             if self.probe().await.is_some() {
                 reach.doubt.notify_one();
-                pause = MIN_CHECK_PAUSE;
-                sleep(pause).await;
+                pauses.reset();
+                sleep(MIN_CHECK_PAUSE).await;
                 continue;
             }
+            let pause = pauses.next_wait();
             if pause > MIN_CHECK_PAUSE {
                 found.send_replace(lacks);
             }
             sleep(pause).await;
-            pause = (pause * 2).min(MAX_CHECK_PAUSE);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -11,6 +11,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{PartClient, PartError};
 use grey_blob::{BlobError, BlobStore};
 use grey_core::TaskId;
+use grey_io::backoff::Backoff;
 use grey_proof::Digest;
 use grey_wire::{PartAddress, ReadPartRequest, WritePartRequest};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -33,7 +34,7 @@ const RELAY_TIME: Duration = Duration::from_secs(30);
 /// The interval of probes while this worker cannot use the bucket. It doubles each time that a probe gets an answer and
 /// transfers still fail, as behind a proxy that refuses them.
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
-const MAX_DOUBLINGS: u32 = 7;
+const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(32 * 60);
 /// The most uploads that can continue. A forgotten one begins again.
 const MAX_BROKEN_UPLOADS: usize = 4_096;
 
@@ -57,8 +58,8 @@ pub(crate) struct DirectTransfers {
     client: OnceLock<Option<Arc<PartClient>>>,
     /// Set while the bucket works only for servers.
     is_cut_off: Arc<AtomicBool>,
-    /// How often that has begun since the last good transfer.
-    cuts: AtomicU32,
+    /// The interval of probes for each time that this begins, until a transfer succeeds.
+    probe_intervals: Mutex<Backoff>,
     parts: Semaphore,
     /// How many parts of each unfinished output are in the bucket.
     sent: Mutex<BTreeMap<(TaskId, Digest), u64>>,
@@ -70,7 +71,7 @@ impl Default for DirectTransfers {
         DirectTransfers {
             client: OnceLock::new(),
             is_cut_off: Arc::default(),
-            cuts: AtomicU32::new(0),
+            probe_intervals: Mutex::new(Backoff::new(PROBE_INTERVAL, MAX_PROBE_INTERVAL)),
             parts: Semaphore::new(PARTS_OF_ALL),
             sent: Mutex::default(),
             relayed_since: Mutex::default(),
@@ -88,8 +89,7 @@ impl DirectTransfers {
     fn cut_off(&self, client: Arc<PartClient>, url: String, reason: &PartError) -> DirectError {
         if !self.is_cut_off.swap(true, Ordering::Relaxed) {
             tracing::warn!(%reason, "a transfer with the bucket fails on this worker; a server relays the file");
-            let interval =
-                PROBE_INTERVAL * (1 << self.cuts.fetch_add(1, Ordering::Relaxed).min(MAX_DOUBLINGS));
+            let interval = self.probe_intervals.lock().unwrap_or_else(PoisonError::into_inner).next_wait();
             let is_cut_off = self.is_cut_off.clone();
             spawn_future(async move {
                 tokio::time::sleep(interval).await;
@@ -169,7 +169,7 @@ impl DirectTransfers {
             };
             let error = match exchanged {
                 Ok(read) => {
-                    self.cuts.store(0, Ordering::Relaxed);
+                    self.probe_intervals.lock().unwrap_or_else(PoisonError::into_inner).reset();
                     return Ok(read);
                 }
                 Err(error) => error,

@@ -3,20 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use grey_api::percent_encoded;
 use grey_proof::Digest;
 use object_store::aws::AwsCredential;
 use reqwest::Url;
 use ring::hmac;
 
 const SIGNED_HEADERS: &str = "content-length;host";
-
-fn encoded(text: &str) -> String {
-    let of_byte = |byte: u8| match byte {
-        _ if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(of_byte).collect()
-}
 
 /// Signs a URL for `PUT` again. The library's URL supplies the endpoint, the region and the times.
 pub(super) fn with_length(mut url: Url, keys: &AwsCredential, size_bytes: u64) -> Option<String> {
@@ -28,8 +21,10 @@ pub(super) fn with_length(mut url: Url, keys: &AwsCredential, size_bytes: u64) -
     query.insert("X-Amz-Credential".to_owned(), format!("{}/{scope}", keys.key_id));
     query.extend(keys.token.clone().map(|token| ("X-Amz-Security-Token".to_owned(), token)));
     query.insert("X-Amz-SignedHeaders".to_owned(), SIGNED_HEADERS.to_owned());
-    let query: Vec<_> =
-        query.iter().map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
+    let query: Vec<_> = query
+        .iter()
+        .map(|(name, value)| format!("{}={}", percent_encoded(name), percent_encoded(value)))
+        .collect();
     let (query, port) = (query.join("&"), url.port().map(|port| format!(":{port}")).unwrap_or_default());
     let headers = format!("content-length:{size_bytes}\nhost:{}{port}\n", url.host_str()?);
     let request = format!("PUT\n{}\n{query}\n{headers}\n{SIGNED_HEADERS}\nUNSIGNED-PAYLOAD", url.path());
