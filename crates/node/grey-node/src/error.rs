@@ -16,9 +16,6 @@ pub enum NodeError {
     /// An error of a part that only one kind of node has: a server's replica, or a worker's executor.
     #[error(transparent)]
     Part(Box<dyn std::error::Error + Send + Sync>),
-    /// A submission limit is out of range.
-    #[error("invalid submission limits: {0}")]
-    Intake(String),
     #[error(transparent)]
     Agent(#[from] grey_agent::AgentError),
     /// Keys and certificates.
