@@ -93,7 +93,9 @@ fn files_with(directories: &[&str], texts: &[&str]) -> Vec<String> {
 
 #[test]
 fn product_starts_only_itself_and_pipelines_run_scripts_in_known_places() {
-    assert_eq!(files_with(&["src", "crates"], &["Command::new("]), START_PROCESSES);
+    let mut expected = START_PROCESSES;
+    expected.sort_unstable();
+    assert_eq!(files_with(&["src", "crates"], &["Command::new("]), expected);
     assert_eq!(files_with(&["src", "crates"], &SHELL_FUNCTIONS), [""; 0]);
     assert_eq!(
         files_with(&["xtask/src"], &["\"sh\"", "\"bash\", \"-c\"", "Command::new(\"bash\")"]),

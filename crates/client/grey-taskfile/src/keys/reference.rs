@@ -6,7 +6,7 @@ use super::tables::JOB;
 
 const INTRODUCTION: &str = r#"# Task files
 
-<!-- Generated from crates/client/grey-taskfile/src/keys. `GREY_UPDATE_DOCS=1 cargo test -p grey-taskfile` writes it. -->
+<!-- Generated from the table of task options. `GREY_UPDATE_DOCS=1 cargo test -p grey-taskfile` writes it. -->
 
 A task file describes a job in TOML, YAML or JSON. `grey submit FILE` submits it, and `grey submit FILE --check` prints
 all of its problems. `grey run --print-task-file` turns a command line into one.
