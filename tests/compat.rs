@@ -1,4 +1,4 @@
-//! Compatibility with the releases: data that they stored, proofs that they signed and input that they accepted still
+//! Compatibility with the releases: the data and proofs of each one still open, and programs for the last one still
 //! work. `tests/compat` has their files.
 
 mod interfaces;
@@ -50,8 +50,6 @@ struct Release {
     has_watched_work: bool,
     /// The studies in `studies.tar.zst`, each with the names of the gaps that the release could not close.
     studies: BTreeMap<String, Vec<String>>,
-    /// Whether its OpenAPI description differed from what it sent and accepted.
-    has_loose_description: bool,
 }
 
 impl Release {
@@ -98,8 +96,8 @@ fn releases() -> impl Iterator<Item = Release> {
 fn list_of_releases_has_each_folder_of_files() {
     let entries = std::fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path());
     let mut present: Vec<PathBuf> =
-        entries.map(|path| path.join("cli.txt")).filter(|file| file.exists()).collect();
-    let mut listed: Vec<PathBuf> = releases().map(|release| release.path("cli.txt")).collect();
+        entries.map(|path| path.join("grey.toml")).filter(|file| file.exists()).collect();
+    let mut listed: Vec<PathBuf> = releases().map(|release| release.path("grey.toml")).collect();
     present.sort();
     listed.sort();
     assert!(!listed.is_empty());

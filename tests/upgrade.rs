@@ -1,5 +1,5 @@
-//! A rolling upgrade with two binaries: that of an earlier revision, and this one. `cargo xtask upgrade` builds
-//! the earlier one and runs this; there is nothing to run without it.
+//! A rolling upgrade with two binaries: that of the last release or a later revision, and this one.
+//! `cargo xtask upgrade` builds the earlier one and runs this; there is nothing to run without it.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::collections::BTreeSet;
@@ -135,20 +135,13 @@ impl Upgrade {
         self.verify(at);
     }
 
-    /// Whether a binary knows the version of a proof. The option came with version 2.
-    fn reads(&self, binary: &Path, proof: &Path) -> bool {
-        let is_v2 = std::fs::read_to_string(proof).unwrap().contains("urn:grey:proof:v2");
-        let help = || self.cluster.command_of(binary, &["verify", "--help"]).output().unwrap();
-        !is_v2 || Ran::of(help()).text.contains("--exec-salt")
-    }
-
     fn verify(&self, at: &str) {
         for number in 0..2 {
             let files = std::fs::read_dir(self.cluster.path(&format!("{at}-{number}"))).unwrap();
             let files: Vec<PathBuf> = files.map(|file| file.unwrap().path()).collect();
             assert_eq!(files.len(), TASKS);
             for binary in self.binaries() {
-                for file in files.iter().filter(|file| self.reads(binary, file)) {
+                for file in &files {
                     let arguments = ["verify", "--root", "root.json", file.to_str().unwrap()];
                     let ran = Ran::of(self.cluster.command_of(binary, &arguments).output().unwrap());
                     assert_eq!(ran.status, 0, "{}: {}{}", binary.display(), ran.text, ran.errors);
@@ -208,32 +201,6 @@ impl Upgrade {
         assert_eq!(self.cluster.grey(&["node", "uncordon", worker]).status, 0);
     }
 
-    /// Runs a task that no other worker can run.
-    fn waits_for(&self, worker: &str, arguments: &[&str]) {
-        assert_eq!(self.cluster.grey(&["node", "cordon", worker]).status, 0);
-        let mut run = self.cluster.command(arguments);
-        let run = run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut seen = BTreeSet::new();
-        wait_until("the task says that it waits for the cordoned worker", || {
-            let tasks = self.cluster.rows(&["task", "list", "--limit", "10"]);
-            for task in &tasks {
-                if seen.insert(task.to_string()) {
-                    println!("{task}");
-                }
-            }
-            tasks.iter().any(|task| task["reason"] == "every worker that could run it is cordoned")
-        });
-        assert_eq!(self.cluster.grey(&["node", "uncordon", worker]).status, 0);
-        let ran = finish(run);
-        assert_eq!(ran.status, 0, "{}", ran.errors);
-    }
-
-    /// Whether `grey run` of the earlier version has a flag.
-    fn earlier_knows(&self, flag: &str) -> bool {
-        let help = self.cluster.command_of(&self.earlier, &["run", "--help"]).output().unwrap();
-        Ran::of(help).text.contains(flag)
-    }
-
     /// Transfers leadership to a server.
     fn lead(&self, name: &str) {
         wait_until("it takes the lead", || {
@@ -262,7 +229,7 @@ fn rolling_upgrade_loses_and_repeats_no_acknowledged_job() {
     let mut upgrade = Upgrade { cluster, earlier, acknowledged: BTreeSet::new(), next_key: 1 };
     upgrade.step("the earlier version", |_| {});
     let (first, before) = (upgrade.job(1), upgrade.level());
-    assert!(before < NEWEST_FEATURE_LEVEL.into(), "{before}");
+    assert_eq!(before, u64::from(EARLIER_LIMIT));
     assert_eq!(upgrade.new_servers(), BTreeSet::new());
 
     // When: a worker becomes the new version, under servers of the earlier one, and goes back.
@@ -290,14 +257,8 @@ fn rolling_upgrade_loses_and_repeats_no_acknowledged_job() {
         assert_eq!(raised.status, 0, "{}", raised.errors);
     });
     assert_eq!(upgrade.level(), u64::from(NEWEST_FEATURE_LEVEL));
-    // Then: a task with an option that the earlier worker does not understand waits for the new one.
-    if !upgrade.earlier_knows("--stop-grace") {
-        upgrade.waits_for("w1", &["run", "--stop-grace", "5s", "--", "true"]);
-    }
-    // Then: a worker of the last release still has the rights to the files of its attempts.
-    if before == u64::from(EARLIER_LIMIT) {
-        upgrade.copies_files_without("w1");
-    }
+    // Then: the earlier worker still has the rights to the files of its attempts.
+    upgrade.copies_files_without("w1");
     upgrade.step("w2 is new", |upgrade| upgrade.replace_worker("w2", Version::New));
 
     // Then: a server cannot go back. It ends with the reason, and the cluster is not affected.
@@ -312,13 +273,11 @@ fn rolling_upgrade_loses_and_repeats_no_acknowledged_job() {
         upgrade.install(Version::New);
         upgrade.cluster.start_server("s3");
     });
-    // Then: earlier proofs still hold. Tasks that ran since have statements of version 2.
+    // Then: earlier proofs still hold, and so do those of tasks that ran since.
     upgrade.verify(&first);
     upgrade.prove(&first, "today");
     let ran = upgrade.cluster.grey(&["run", "--proof", "last.json", "--", "true"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
-    let last = std::fs::read_to_string(upgrade.cluster.path("last.json")).unwrap();
-    assert!(last.contains("urn:grey:proof:v2"), "{last}");
     assert_eq!(upgrade.cluster.grey(&["verify", "--root", "root.json", "last.json"]).status, 0);
     println!("{} jobs, feature level {before} to {NEWEST_FEATURE_LEVEL}", upgrade.acknowledged.len());
 }

@@ -121,26 +121,20 @@ func factsOf(exporter *types.Package) []string {
 	return facts
 }
 
-func TestPackagesKeepTheNamesAndTypesOfEachRelease(t *testing.T) {
+func TestPackagesKeepTheNamesAndTypesOfTheLastRelease(t *testing.T) {
 	present := append(factsOf(checked(t, ".")), factsOf(checked(t, "proof"))...)
 	if *recordNames != "" {
 		if err := os.WriteFile(*recordNames, []byte(strings.Join(present, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	records, err := filepath.Glob("../../tests/compat/*/go.txt")
-	if err != nil || len(records) == 0 {
-		t.Fatalf("tests/compat has no go.txt: %v", err)
+	text, err := os.ReadFile("../../tests/compat/interfaces/go.txt")
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, record := range records {
-		text, err := os.ReadFile(record)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, line := range strings.Split(strings.TrimSpace(string(text)), "\n") {
-			if !slices.Contains(present, line) {
-				t.Errorf("release %s had `%s`", filepath.Base(filepath.Dir(record)), line)
-			}
+	for _, line := range strings.Split(strings.TrimSpace(string(text)), "\n") {
+		if !slices.Contains(present, line) {
+			t.Errorf("the last release had `%s`", line)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-//! Commands, flags, configuration, HTTP interface, task files and metrics of the releases.
+//! Commands, flags, HTTP interface, task files and metrics of the last release, and the settings of each one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
@@ -9,17 +9,25 @@ use grey_testkit::{Home, free_port, kill};
 use serde_json::Value;
 
 use super::schema::{Document, Use};
-use super::{Release, releases};
+use super::{folder, releases};
+
+/// A file of `tests/compat/interfaces`.
+fn recorded(name: &str) -> String {
+    std::fs::read_to_string(folder().join("interfaces").join(name)).unwrap()
+}
+
+fn recorded_json(name: &str) -> Value {
+    serde_json::from_str(&recorded(name)).unwrap()
+}
 
 #[test]
 fn every_command_and_flag_is_still_accepted() {
     let home = Home::new();
-    // Most flags belong to several releases, and each costs a process.
-    let lists: Vec<String> = releases().map(|release| release.text("cli.txt")).collect();
-    let mut commands: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for line in lists.iter().flat_map(|list| list.lines()) {
+    let list = recorded("cli.txt");
+    let mut commands = BTreeMap::new();
+    for line in list.lines() {
         let (command, flags) = line.split_once(": ").unwrap();
-        commands.entry(command).or_default().extend(flags.split(' '));
+        commands.insert(command, BTreeSet::from_iter(flags.split(' ')));
     }
     let of_all = commands["(top)"].clone();
     for (command, flags) in commands {
@@ -49,10 +57,9 @@ fn a_kept_configuration_file_is_still_good() {
 
 #[test]
 fn a_task_file_with_the_keys_of_then_is_still_valid() {
-    for release in releases() {
-        let (then, now) = (release.json("task-file.schema.json"), Home::new().json(&["schema"]));
-        Document::new(&now).assert_covers(&Document::new(&then), &now, &then, Use::Taken, "task file");
-    }
+    let then = recorded_json("task-file.schema.json");
+    let now = Home::new().json(&["schema"]);
+    Document::new(&now).assert_covers(&Document::new(&then), &now, &then, Use::Taken, "task file");
 }
 
 #[test]
@@ -71,17 +78,14 @@ fn every_route_parameter_field_and_metric_is_still_there() {
     node.wait().unwrap();
 
     let exposed: BTreeSet<&str> = metrics.lines().collect();
-    for release in releases() {
-        for metric in release.text("metrics.txt").lines() {
-            assert!(exposed.contains(metric), "`{metric}` is gone");
-        }
-        assert_routes_cover(&now, &release);
+    for metric in recorded("metrics.txt").lines() {
+        assert!(exposed.contains(metric), "`{metric}` is gone");
     }
+    assert_routes_cover(&now);
 }
 
-fn assert_routes_cover(now: &Value, release: &Release) {
-    let described = release.json("openapi.json");
-    let then = if release.has_loose_description { as_it_was(described) } else { described };
+fn assert_routes_cover(now: &Value) {
+    let then = recorded_json("openapi.json");
     for (path, methods) in then["paths"].as_object().unwrap() {
         for (method, then_is) in methods.as_object().unwrap() {
             let (place, now_is) = (format!("{method} {path}"), &now["paths"][path][method]);
@@ -89,32 +93,6 @@ fn assert_routes_cover(now: &Value, release: &Release) {
             assert_route_covers(&Document::new(now), &Document::new(&then), now_is, then_is, &place);
         }
     }
-}
-
-/// Endpoints at which an `Idempotency-Key` had an effect. The document offered it at every request with a body.
-const KEYED: [&str; 4] =
-    ["post /v1/jobs", "post /v1/tasks", "post /v1/tasks/stream", "post /v1/jobs/{id}/rerun"];
-
-/// Corrects the document where it did not describe what its release sent and accepted.
-fn as_it_was(mut document: Value) -> Value {
-    let schemas = &mut document["components"]["schemas"];
-    for code in schemas["ErrorCode"]["enum"].as_array_mut().unwrap() {
-        // `NotFound` is sent as `not_found`.
-        let name = code.as_str().unwrap().chars().enumerate().flat_map(|(place, letter)| {
-            let gap = (place > 0 && letter.is_uppercase()).then_some('_');
-            gap.into_iter().chain(letter.to_lowercase())
-        });
-        *code = Value::String(name.collect());
-    }
-    for (path, methods) in document["paths"].as_object_mut().unwrap() {
-        for (method, route) in methods.as_object_mut().unwrap() {
-            let is_keyed = KEYED.contains(&format!("{method} {path}").as_str());
-            if let Some(parameters) = route.get_mut("parameters").and_then(Value::as_array_mut) {
-                parameters.retain(|parameter| is_keyed || parameter["name"] != "Idempotency-Key");
-            }
-        }
-    }
-    document
 }
 
 fn assert_route_covers(now: &Document, then: &Document, now_is: &Value, then_is: &Value, place: &str) {

@@ -5,14 +5,6 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// Words that release 0.1.0 took in these fields, and described as any text.
-const TAKEN_WORDS: [(&str, &[&str]); 4] = [
-    ("executor", &["process", "noop"]),
-    ("tier", &["software", "measured-tpm", "hardware-degraded", "hardware"]),
-    ("sandbox", &["none", "process-group", "pid-namespace"]),
-    ("role", &["server", "worker"]),
-];
-
 /// Who writes what a schema describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Use {
@@ -89,12 +81,9 @@ impl<'a> Document<'a> {
         let mut choices = now["oneOf"].as_array().into_iter().flatten().map(|choice| self.resolve(choice));
         let now = choices.find(|choice| choice["type"] != "null" && alike(choice, then)).unwrap_or(now);
         if !now["enum"].is_null() {
-            let (now, mut then) = (words(&now["enum"]), words(&then["enum"]));
-            if then.is_empty() && usage == Use::Taken {
-                let field = place.rsplit('.').next();
-                let taken = TAKEN_WORDS.iter().find(|(name, _)| Some(*name) == field);
-                then.extend(taken.unwrap_or_else(|| panic!("{place} took any text")).1);
-            }
+            let now = words(&now["enum"]);
+            let then = words(&then["enum"]);
+            assert!(usage == Use::Given || !then.is_empty(), "{place} took any text");
             assert!(then.is_subset(&now), "{place}: {then:?}, {now:?}");
         }
         let (parts_now, parts_then) = (self.parts(now), earlier.parts(then));

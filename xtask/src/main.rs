@@ -85,8 +85,8 @@ Usage: cargo xtask bench --check [FIGURE] [--warm-up-minutes M]
             and --trial the optimisation
   test      the 6 integration suites, one suite, or the tests of a client, each within its time limit
   times     passes the output of `cargo test` through, and writes the time of each test to FILE
-  upgrade   a cluster of the revision's binary becomes this one's while it works, one process after another; a
-            version such as 0.2.0 names a release, and without --from each release takes its turn
+  upgrade   a cluster of the revision's binary becomes this one's while it works, one process after another;
+            without --from, the revision is the last release
   verify    the specifications in specs/ are checked by TLC, and traces of the simulator against them; with --extended
             the large models instead, or the largest one by simulation; with --traces only the traces in DIR
 
@@ -269,7 +269,7 @@ fn parse(words: &[&str]) -> Option<Work> {
         "upgrade" => {
             let [from] = options(rest, ["--from"])?;
             let from = from.map(str::to_owned);
-            Box::new(move || from.as_deref().map_or_else(upgrade::run_from_releases, upgrade::run_from))
+            Box::new(move || upgrade::run_from(from.as_deref().unwrap_or(upgrade::LAST_RELEASE)))
         }
         "verify" => parse_verify(rest)?,
         _ => return None,

@@ -31,7 +31,7 @@ const NEW_SEEDS: Step = Step {
 };
 
 pub const PARTS: [Part; 26] = [
-    Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"]), step(&[".ci/released-python"])] },
+    Part { name: "upgrade", steps: &[step(&["xtask", "upgrade"])] },
     Part {
         name: "large",
         steps: &[

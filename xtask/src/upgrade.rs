@@ -3,13 +3,12 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use serde_json::Value;
-
-use crate::process::{cargo, read_text, root, run, run_suite};
+use crate::process::{cargo, root, run, run_suite};
 use crate::profile::{DIST, dist_arguments};
 
-/// The list of the releases, with their versions and commits.
-const RELEASES: &str = "tests/compat/releases.json";
+/// The version and the commit of the last release. A rolling upgrade starts from no earlier one.
+pub const LAST_RELEASE: &str = "0.5.0";
+const LAST_RELEASE_COMMIT: &str = "b14e5f33";
 /// Number of digits that identify a revision.
 const REVISION_DIGITS: usize = 12;
 /// Benchmarks enable more features of dependencies. A release binary without them would be a second build of most
@@ -22,36 +21,9 @@ fn git() -> Command {
     command
 }
 
-struct Release {
-    version: String,
-    commit: String,
-}
-
-/// The releases, oldest first.
-fn releases() -> Result<Vec<Release>, String> {
-    let text = read_text(&root().join(RELEASES))?;
-    let entries: Vec<Value> = serde_json::from_str(&text).map_err(|error| format!("{RELEASES}: {error}"))?;
-    let release = |entry: &Value| {
-        let member = |name: &str| {
-            entry[name]
-                .as_str()
-                .map(str::to_owned)
-                .ok_or_else(|| format!("{RELEASES}: an entry has no `{name}`"))
-        };
-        Ok(Release { version: member("version")?, commit: member("commit")? })
-    };
-    entries.iter().map(release).collect()
-}
-
-/// The commit of a release's version. Any other revision stays as it is.
-fn commit_of(revision: &str) -> Result<String, String> {
-    let release = releases()?.into_iter().find(|release| release.version == revision);
-    Ok(release.map_or_else(|| revision.to_owned(), |release| release.commit))
-}
-
-/// The whole name of a revision.
+/// The whole name of a revision, or of the last release's version.
 pub fn resolve(revision: &str) -> Result<String, String> {
-    let revision = commit_of(revision)?;
+    let revision = if revision == LAST_RELEASE { LAST_RELEASE_COMMIT } else { revision };
     let asked = git()
         .args(["rev-parse", "--verify", "--quiet", "--end-of-options"])
         .arg(format!("{revision}^{{commit}}"))
@@ -115,24 +87,19 @@ pub fn run_from(revision: &str) -> Result<(), String> {
     run_suite("upgrade", "test", &[("GREY_UPGRADE_FROM", &binary.to_string_lossy())])
 }
 
-/// Upgrades a cluster from each release.
-pub fn run_from_releases() -> Result<(), String> {
-    releases()?.iter().try_for_each(|Release { version, .. }| {
-        run_from(version).map_err(|error| format!("the upgrade from {version} failed: {error}"))
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
+    use crate::process::read_text;
 
     #[test]
-    fn version_of_a_release_stands_for_its_commit() {
-        assert_eq!(commit_of("0.1.0").unwrap(), "4d711f0");
-        assert_eq!(commit_of("0.2.0").unwrap(), "dbe23590");
-        assert_eq!(commit_of("0.3.0").unwrap(), "d527b96a");
-        assert_eq!(commit_of("0.4.0").unwrap(), "25291ed3");
-        assert_eq!(commit_of("0.5.0").unwrap(), "b14e5f33");
-        assert_eq!(commit_of("main").unwrap(), "main");
+    fn last_release_is_the_last_recorded_one() {
+        let listed = read_text(&root().join("tests/compat/releases.json")).unwrap();
+        let releases: Vec<Value> = serde_json::from_str(&listed).unwrap();
+        let last = releases.last().unwrap();
+        assert_eq!(last["version"], LAST_RELEASE);
+        assert_eq!(last["commit"], LAST_RELEASE_COMMIT);
     }
 }

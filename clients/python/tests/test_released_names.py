@@ -1,4 +1,4 @@
-"""The public names of each release. As a program, this file prints those of the installed package."""
+"""The documented names of the last release. As a program, this file prints all names of the installed package."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 import grey
 from grey import types
 
-RELEASES = Path(__file__).parents[3] / "tests/compat"
+RECORD = Path(__file__).parents[3] / "tests/compat/interfaces/python.txt"
 
 
 def facts_of_callable(name, value):
@@ -49,12 +49,10 @@ def facts():
             yield f"types.{name}"
 
 
-def test_package_keeps_the_names_and_parameters_of_each_release():
-    records, present = sorted(RELEASES.glob("*/python.txt")), set(facts())
-    assert records
-    for record in records:
-        gone = [line for line in record.read_text(encoding="utf-8").splitlines() if line not in present]
-        assert not gone, f"release {record.parent.name} had these"
+def test_package_keeps_the_documented_names_and_parameters_of_the_last_release():
+    recorded = RECORD.read_text(encoding="utf-8").splitlines()
+    assert recorded
+    assert set(recorded) - set(facts()) == set()
 
 
 if __name__ == "__main__":

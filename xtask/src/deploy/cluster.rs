@@ -12,9 +12,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_FAILED_STARTS: u32 = 3;
 /// How long the pull of an image may keep failing. Kubernetes tries again after 10 s.
 const MAX_FAILED_PULLS: Duration = Duration::from_secs(30);
-/// Begins a script that writes files. In the manifests of 0.3.0, the operator's pod can write only there.
+/// Begins a script that writes files.
 pub const IN_SCRATCH: &str =
-    r#"scratch=$(mktemp -d -p /dev/shm) && trap 'rm -r "$scratch"' EXIT && cd "$scratch" || exit 1"#;
+    r#"scratch=$(mktemp -d) && trap 'rm -r "$scratch"' EXIT && cd "$scratch" || exit 1"#;
 
 /// Each line of a text as JSON. Other lines are left out.
 pub fn rows(text: &str) -> Vec<Value> {

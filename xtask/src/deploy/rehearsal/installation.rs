@@ -8,8 +8,8 @@ use serde_json::json;
 use super::site::{POD_LIMIT, Site};
 use super::test_cluster::TestCluster;
 use super::versions::RELEASED;
-use crate::deploy::cluster::{confirm, grey, settle, wait_for};
-use crate::deploy::engine::{ADMIN, EDGE, Operator, SERVERS, WORKERS, answer_of};
+use crate::deploy::cluster::{confirm, wait_for};
+use crate::deploy::engine::{ADMIN, EDGE, Operator, WORKERS, answer_of};
 use crate::deploy::kubernetes::Kubernetes;
 use crate::process::{root, run, temporary_directory, text_of, write};
 
@@ -43,31 +43,18 @@ fn wait_for_workers(site: &Site<'_>, environment: &str, tag: &str) -> Result<(),
     wait_for("the installation is whole", POD_LIMIT, || site.runs(environment, tag).map(Some))
 }
 
+/// Installs the release with its own script, manifests and binary.
 pub fn install_release(site: &Site<'_>, environment: &str) -> Result<(), String> {
     let directory = temporary_directory("installation")?;
-    let (place, engine) = (directory.path(), &site.engine);
+    let place = directory.path();
     TestCluster::unpack_release(place)?;
-    let overlay = overlay(site, &place.join("deploy/kubernetes"), environment, RELEASED.tag)?;
-    let kubectl = |line: &str| text_of(engine.kubectl(&Vec::from_iter(line.split(' '))).current_dir(place));
-    let init = "cluster init --data-dir founding --name grey-server-0 --listen 0.0.0.0:7654 \
-        --advertise grey-server-0.grey-server:7654";
-    text_of(Command::new(TestCluster::released_binary()?).args(init.split(' ')).current_dir(place))?;
-    run(Command::new("rm").arg(place.join("founding/root.key")))?;
-    kubectl(&format!("create namespace {}", site.namespace))?;
-    kubectl(
-        "create secret generic grey-operator --from-file founding/ca.pem --from-file founding/operator.token",
-    )?;
-    kubectl("create secret generic grey-founding --from-file founding")?;
-    text_of(engine.kubectl(&["apply", "--kustomize"]).arg(overlay))?;
-    settle(engine, SERVERS, 3, RELEASED.tag, 3, POD_LIMIT)?;
-    kubectl("delete secret grey-founding")?;
-    write(
-        &place.join("token"),
-        grey(engine, "cluster token --role worker --uses unlimited --valid 365d")?.as_bytes(),
-    )?;
-    kubectl("create secret generic grey-worker-token --from-file token")?;
-    // The kubelet would take up to 2 minutes to notice the secret.
-    kubectl("delete pods --field-selector status.phase=Pending --grace-period=1 --wait=false")?;
+    let manifests = place.join("deploy/kubernetes");
+    let overlay = overlay(site, &manifests, environment, RELEASED.tag)?;
+    // The script founds the cluster with the `grey` of its PATH.
+    run(Command::new("ln").arg("-s").arg(TestCluster::released_binary()?).arg(place.join("grey")))?;
+    let mut install = site.cluster.run("sh");
+    install.args(["-c", r#"PATH="$0:$PATH" exec "$@""#]).arg(place);
+    text_of(install.arg(manifests.join("install")).arg(overlay).arg(place.join("keys")))?;
     wait_for_workers(site, environment, RELEASED.tag)
 }
 
@@ -77,9 +64,6 @@ pub fn apply_manifests(site: &Site<'_>, environment: &str, tag: &str) -> Result<
     let manifests = directory.path().join("kubernetes");
     run(Command::new("cp").arg("-R").arg(root().join("deploy/kubernetes")).arg(&manifests))?;
     let overlay = overlay(site, &manifests, environment, tag)?;
-    grey(&site.engine, "cluster isolation full")?;
-    // This overlay has no monitoring, and `install` fails for what is left of a component.
-    site.engine.run(&["delete", "networkpolicy", "grey-metrics", "--ignore-not-found"])?;
     text_of(site.cluster.run(manifests.join("install")).arg(overlay).arg(directory.path().join("keys")))?;
     wait_for_workers(site, environment, tag)
 }
@@ -90,8 +74,7 @@ pub struct Client<'a>(&'a Kubernetes);
 impl<'a> Client<'a> {
     pub fn start(engine: &'a Kubernetes) -> Result<Client<'a>, String> {
         engine.run(&["delete", "pod", LOAD, "--ignore-not-found"])?;
-        let mut spec = engine.object(ADMIN)?["spec"]["template"]["spec"].take();
-        spec["containers"][0]["securityContext"]["readOnlyRootFilesystem"] = json!(false);
+        let spec = engine.object(ADMIN)?["spec"]["template"]["spec"].take();
         engine
             .create(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": LOAD}, "spec": spec}))?;
         engine.run(&["wait", "--for=condition=Ready", "--timeout=120s", "pod", LOAD])?;

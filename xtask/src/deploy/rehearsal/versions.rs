@@ -2,6 +2,7 @@
 
 use crate::deploy::engine::SERVERS;
 use crate::deploy::rollout::Change;
+use crate::upgrade::LAST_RELEASE;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Content {
@@ -69,7 +70,7 @@ pub const fn latent(fault: Fault, after: Change, place: &'static str) -> Version
     Version { tag: "latent", content: Content::Broken("none"), outbreak, reason: fault.reason() }
 }
 
-pub const RELEASED: Version = version("0.3.0", Content::Released, "");
+pub const RELEASED: Version = version(LAST_RELEASE, Content::Released, "");
 pub const NEW: Version = version("new", Content::Sound, "");
 pub const NEWER: Version = version("newer", Content::Sound, "");
 pub const MISSING: Version = version("missing", Content::Missing, "cannot pull the image");
