@@ -1,11 +1,11 @@
 //! Compatibility with the releases: the data and proofs of each one still open, and programs for the last one still
 //! work. `tests/compat` has their files.
 
+mod facts;
 mod interfaces;
 mod killed;
 mod machine;
 mod schema;
-mod sentences;
 mod stored;
 mod studies;
 mod work;

@@ -43,6 +43,7 @@ const (
 	ReasonUnknownEndpoint  Reason = "unknown_endpoint"
 	ReasonUnknownParameter Reason = "unknown_parameter"
 	ReasonUnknownField     Reason = "unknown_field"
+	// Deprecated: No server sends it.
 	ReasonUnknownIsolation Reason = "unknown_isolation"
 )
 

@@ -277,7 +277,6 @@ func refusalOf(response *http.Response, from address) error {
 		refusal = &Refusal{Detail: detail}
 	}
 	refusal.Status = response.StatusCode
-	refusal.complete()
 	if refusal.RetryAfterMS == 0 {
 		if seconds, err := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 32); err == nil {
 			refusal.RetryAfterMS = seconds * 1_000

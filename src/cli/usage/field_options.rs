@@ -29,12 +29,12 @@ fn option_of_field(command: &Command, arguments: &[OsString], message: &str) -> 
     })
 }
 
-/// Whether a server does not know a route, a parameter, a field or an isolation level that this program has written.
+/// Whether a server does not know a route, a parameter or a field that this program has written.
 fn is_of_earlier_version(problem: &Problem) -> bool {
     match problem.reason {
         // The user has written the lines of a stream.
         Some(Reason::UnknownField) => problem.line.is_none(),
-        Some(Reason::UnknownEndpoint | Reason::UnknownParameter | Reason::UnknownIsolation) => true,
+        Some(Reason::UnknownEndpoint | Reason::UnknownParameter) => true,
         _ => problem.code == ErrorCode::MethodNotAllowed,
     }
 }
@@ -64,7 +64,6 @@ mod tests {
             (invalid().reason(Reason::UnknownField), true),
             (Problem::new(ErrorCode::NotFound, "").reason(Reason::UnknownEndpoint), true),
             (Problem::new(ErrorCode::MethodNotAllowed, ""), true),
-            (invalid().reason(Reason::UnknownIsolation), true),
             (invalid(), false),
             (invalid().reason(Reason::UnknownField).line(1), false),
         ] {

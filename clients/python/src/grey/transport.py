@@ -22,7 +22,6 @@ from urllib.parse import quote, urlencode
 from . import cancellation, local
 from .errors import BrokenConnectionError, ConfigurationError, GreyError, RefusedError, UnreachableError
 from .failover import Watchdog
-from .released import complete, with_notes
 from .worker.formats import O_PATH
 
 if TYPE_CHECKING:
@@ -390,7 +389,7 @@ class Transport:
         if not response.content:
             return None
         try:
-            return json.loads(response.content, object_hook=with_notes if b'"message"' in response.content else None)
+            return json.loads(response.content)
         except ValueError as error:
             kind = response.header("Content-Type") or "a body without a type"
             hint = "is this the URL of a Grey server? Logs, files and metrics are not JSON, and have their own methods"
@@ -486,7 +485,6 @@ class Transport:
             return GreyError(f"{self.address} sent a response that is not from Grey: {status} {shown}")
         if "retry_after_ms" not in problem and after and after.isdigit():
             problem["retry_after_ms"] = 1000 * int(after)
-        complete(problem)
         return RefusedError(problem)
 
     def _open(self) -> http.client.HTTPConnection:

@@ -14,7 +14,6 @@ pub mod items;
 mod next_task;
 mod openapi;
 mod problem;
-pub mod released;
 pub mod result_table;
 mod rights;
 #[cfg(unix)]
@@ -76,7 +75,7 @@ pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
 pub use types::entering::EnteringSetting;
 pub use types::jobs::cache::{
-    CacheLookups, CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ONLY_INDEX_DIFFERS, ReadPath,
+    CacheLookups, CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ReadPath,
     TaskReads, UnprovedRequest, UnprovedResult,
 };
 pub use types::jobs::environments::{EnvironmentList, PruneRequest, StoredEnvironment};

@@ -116,8 +116,6 @@ pub enum Reason {
     UnknownParameter,
     /// The body has a member that the server does not know. `field` ends with its name.
     UnknownField,
-    /// The server is older than the isolation level of a task.
-    UnknownIsolation,
     /// A reason of a later version. No server sends this word.
     #[serde(other)]
     Unknown,
@@ -125,7 +123,6 @@ pub enum Reason {
 
 /// A refusal with its reason, the field at fault, the limit and a hint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, thiserror::Error)]
-#[serde(remote = "Self")]
 #[error("{detail}")]
 pub struct Problem {
     /// `urn:grey:error:` and the code.

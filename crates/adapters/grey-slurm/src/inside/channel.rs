@@ -5,7 +5,6 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use grey_api::released::names_too_large_step;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -222,10 +221,8 @@ impl Roster {
             return refuse(format!("the job has no node {node}"));
         };
         match Channel::ask(address, &self.key, message).map_err(error::io("reach the node", name))? {
-            (Message::Refused(reason, is_too_large), _) if is_too_large || names_too_large_step(&reason) => {
-                Err(SlurmError::TooLarge(reason))
-            }
-            (Message::Refused(reason, _), _) => refuse(reason),
+            (Message::Refused(reason, true), _) => Err(SlurmError::TooLarge(reason)),
+            (Message::Refused(reason, false), _) => refuse(reason),
             answer => Ok(answer),
         }
     }

@@ -337,7 +337,7 @@ impl Servers {
                 return Some(answer);
             }
             self.responsive.avoid(place.number);
-            has_bad_parts |= answer.has_bad_parts || grey_api::released::names_bad_parts(&answer.failure);
+            has_bad_parts |= answer.has_bad_parts;
             failures.add(&place, Fault::Unavailable.because(answer.failure));
         }
         let failed = || PartAddress {

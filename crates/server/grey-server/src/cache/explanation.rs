@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use grey_api::{ONLY_INDEX_DIFFERS, Problem};
+use grey_api::Problem;
 use grey_core::{
     CacheUse, Change, InputDifference, ProgramDifference, Selection, TaskId, TaskRange, Unusable,
     input_differences, input_role, option_as_variable, program_differences,
@@ -167,7 +167,7 @@ fn differences(
     if found.is_empty() {
         found = match inputs.filter(|(now, then)| now.index != then.index) {
             Some((now, then)) => {
-                let line = format!("{ONLY_INDEX_DIFFERS}: it is {}, and was {}", now.index, then.index);
+                let line = format!("only its index differs: it is {}, and was {}", now.index, then.index);
                 return Ok(Explanation { lines: vec![line], only_index_differs: true });
             }
             None => without_difference(node, miss, task, results)?,

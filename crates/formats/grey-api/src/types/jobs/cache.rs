@@ -8,9 +8,6 @@ use utoipa::ToSchema;
 use super::{BlobRequest, JobRequest};
 use crate::types::words::PathKind;
 
-/// The start of the explanation of a miss whose item has only moved within its array.
-pub const ONLY_INDEX_DIFFERS: &str = "only its index differs";
-
 /// The paths that a cached task has used outside of its inputs and of the distribution's directories.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TaskReads {

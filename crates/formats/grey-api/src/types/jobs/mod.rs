@@ -703,7 +703,6 @@ impl TaskStatus {
 
 /// An explanation of a task's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct TaskExplanation {
     /// The task.
     #[schema(pattern = "^t(0|[1-9][0-9]*)$")]

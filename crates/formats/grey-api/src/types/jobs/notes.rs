@@ -65,7 +65,7 @@ pub struct ResultNote {
 }
 
 impl ResultNote {
-    /// The notes of a result with these facts. A message always has a note, so one without any is from an older server.
+    /// The notes of a result with these facts. A message always has a note.
     pub fn list(mut facts: Vec<ResultNote>, message: &str) -> Vec<ResultNote> {
         if facts.is_empty() && !message.is_empty() {
             facts.push(ResultNote { kind: NoteKind::Remark, text: message.to_owned() });

@@ -64,7 +64,6 @@ pub struct FileStatus {
 
 /// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(remote = "Self")]
 pub struct TaskResult {
     /// The task.
     #[schema(pattern = "^t(0|[1-9][0-9]*)$")]

@@ -1,18 +1,11 @@
-//! The sentences that released clients search for, and the facts that replace them. The tests of Python and Go read
-//! `sentences.json`, too.
+//! The typed facts of results and refusals, on which clients decide instead of on their words.
 
 use std::io::{Read, Write};
 
-use grey_api::{NoteKind, Problem, Reason, TaskExplanation, TaskResult, released};
+use grey_api::{NoteKind, Problem, Reason, TaskResult};
 use grey_testkit::Home;
 use grey_testkit::user::User;
 use serde_json::{Value, json};
-
-const SENTENCES: &str = include_str!("sentences.json");
-
-fn cases(name: &str) -> Vec<Value> {
-    serde_json::from_str::<Value>(SENTENCES).unwrap()[name].as_array().unwrap().clone()
-}
 
 fn result_with(members: &Value) -> TaskResult {
     let content = json!({ "size_bytes": 0, "digest": "" });
@@ -34,23 +27,7 @@ fn merged(mut object: Value, members: &Value) -> Value {
 }
 
 #[test]
-fn client_finds_the_facts_in_the_sentences_of_released_servers() {
-    for case in cases("results") {
-        let result = result_with(&json!({ "message": case["message"] }));
-        assert_eq!(json!(result.notes), case["notes"]);
-        assert_eq!(result.is_incomplete(), case["is_incomplete"], "{case}");
-    }
-    for case in cases("refusals") {
-        let problem = problem_with(&json!({ "code": case["code"], "detail": case["detail"] }));
-        assert_eq!(json!(problem), merged(json!({ "type": "", "title": "", "status": 400 }), &case));
-    }
-    let cache = ["miss: compared with its last run, t1 of j1:", "only its index differs: it is 1, and was 0"];
-    let sent = json!({ "task": "t2", "state": "completed", "ahead_is_lower_bound": false, "cache": cache });
-    assert!(serde_json::from_value::<TaskExplanation>(sent).unwrap().only_index_differs);
-}
-
-#[test]
-fn client_prefers_typed_facts_and_reads_those_of_later_servers() {
+fn client_decides_on_typed_facts_and_reads_those_of_later_servers() {
     for (kind, is_incomplete) in [("remark", false), ("files_left_out", true), ("later", true)] {
         let sent = json!({ "message": "left out: `a`", "notes": [{ "kind": kind, "text": "" }] });
         assert_eq!(result_with(&sent).is_incomplete(), is_incomplete, "{kind}");
@@ -60,7 +37,7 @@ fn client_prefers_typed_facts_and_reads_those_of_later_servers() {
 }
 
 #[test]
-fn result_has_its_notes_and_the_words_that_released_clients_search_for() {
+fn result_has_a_note_for_each_loss() {
     let home = Home::new();
     home.writes("project/sent", "");
     home.writes("project/kept", "");
@@ -73,7 +50,6 @@ fn result_has_its_notes_and_the_words_that_released_clients_search_for() {
         home.runs(&format!("grey run --project project --results results -- sh -c '{script}'"));
         let result: TaskResult = home.get(&format!("/v1/tasks/t{number}/result")).unwrap();
         assert_eq!(result.notes.iter().map(|note| note.kind).collect::<Vec<_>>(), [kind], "{result:?}");
-        assert_eq!(released::facts_in(&result.message), result.notes);
     }
 }
 
@@ -86,7 +62,7 @@ fn name_of_a_file_does_not_make_a_result_incomplete() {
     assert_eq!(result.notes.iter().map(|note| note.kind).collect::<Vec<_>>(), [NoteKind::NewFilesDropped]);
 }
 
-/// The refusal of a request as the server has sent it, which the client would complete.
+/// The refusal of a request as the server has sent it.
 fn refusal(home: &Home, request: &str, body: &str) -> Value {
     let mut stream = std::os::unix::net::UnixStream::connect(home.data().join("grey.sock")).unwrap();
     let media_type = if body.ends_with('\n') { "application/x-ndjson" } else { "application/json" };
@@ -100,7 +76,7 @@ fn refusal(home: &Home, request: &str, body: &str) -> Value {
 }
 
 #[test]
-fn refusal_has_its_facts_and_the_words_that_released_clients_search_for() {
+fn refusal_has_its_facts() {
     let home = Home::new();
     home.runs("grey run -- echo hi && grey job delete j1");
     home.post::<Value>("/v1/tasks", "application/json", r#"{"command": ["true"]}"#, Some("k")).unwrap();
@@ -114,24 +90,10 @@ fn refusal_has_its_facts_and_the_words_that_released_clients_search_for() {
         ("GET /v1/tasks/t1/logs", "", json!({ "reason": "content_deleted" })),
         ("GET /v1/later", "", json!({ "reason": "unknown_endpoint" })),
         ("GET /v1/jobs?later=1", "", json!({ "reason": "unknown_parameter" })),
-        ("POST /v1/jobs", r#"{"tasks": [{"later": 1}]}"#, json!({ "reason": "unknown_field" })),
+        ("POST /v1/jobs", r#"{"tasks": [{"later": 1}]}"#, json!({ "reason": "unknown_field", "field": "tasks[0].later" })),
         ("POST /v1/tasks", "{}\n{\"later\": 1}\n", json!({ "reason": "unknown_field", "line": 2 })),
     ] {
         let sent = refusal(&home, request, body);
         assert_eq!(merged(sent.clone(), &facts), sent, "{request}");
-        let typed = problem_with(&sent);
-        let worded = problem_with(&json!({ "code": sent["code"], "detail": sent["detail"] }));
-        assert_eq!(
-            (typed.reason, &typed.job, typed.line),
-            (worded.reason, &worded.job, worded.line),
-            "{sent}"
-        );
-        assert_eq!(typed.unknown_field(), worded.unknown_field(), "{sent}");
-        // Released clients compare the end of these sentences.
-        match typed.reason {
-            Some(Reason::BlobNotSent) => assert!(typed.detail.ends_with("was not sent"), "{sent}"),
-            Some(Reason::ContentDeleted) => assert!(typed.detail.ends_with("is deleted"), "{sent}"),
-            _ => {}
-        }
     }
 }
