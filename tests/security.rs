@@ -231,18 +231,12 @@ fn trust_policy_is_removed_only_on_request() {
     let own = Digest::of(&std::fs::read(grey_testkit::grey_binary()).unwrap());
     let strict = format!("[software]\nmeasurements = [\"{own}\"]\n");
     set_policy(&cluster, &strict);
-    for content in BLANK_FILES.into_iter().chain([&b"# a comment\n"[..], b"[software]\n[tcb]\n"]) {
+    let without_settings = [&b"# a comment\n"[..], b"[software]\n[tcb]\n", b"[tcb]\ngrace_days = 0\n"];
+    for content in BLANK_FILES.into_iter().chain(without_settings) {
         let refused = set(content);
-        assert!(
-            refused.status == 2 && refused.errors.contains("--default"),
-            "{content:?}: {}",
-            refused.errors
-        );
+        assert!(refused.status == 3 && refused.errors.contains("sets nothing"), "{content:?}: {}", refused.errors);
         assert_eq!(cluster.grey(&["trust", "policy", "check", file.to_str().unwrap()]).status, 1);
     }
-    // The command line sends this file, and the server sees that it changes no default.
-    let refused = set(b"[tcb]\ngrace_days = 0\n");
-    assert!(refused.status == 3 && refused.errors.contains("sets nothing"), "{}", refused.errors);
     assert_eq!(show(), strict);
     assert!(set(strict.as_bytes()).text.ends_with("it allows nothing in addition\n"));
     let removed = cluster.grey(&["trust", "policy", "set", "--default"]);

@@ -156,7 +156,7 @@ fn pass_on(mut client: TcpStream, mut server: UnixStream) {
 }
 
 #[test]
-fn server_without_a_parameter_is_named_as_earlier_and_top_does_without_it() {
+fn server_without_a_parameter_is_named_as_earlier() {
     let home = with_waiting_task();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, socket) = (listener.local_addr().unwrap().to_string(), home.data().join("grey.sock"));
@@ -172,11 +172,8 @@ fn server_without_a_parameter_is_named_as_earlier_and_top_does_without_it() {
             std::thread::spawn(move || std::io::copy(&mut server, &mut client));
         }
     });
-    let grey =
-        |arguments: &[&str]| Ran::of(home.command(arguments).env("GREY_ADDR", &address).output().unwrap());
-    let refused = grey(&["job", "list", "--state", "active"]);
+    let mut list = home.command(&["job", "list", "--state", "active"]);
+    let refused = Ran::of(list.env("GREY_ADDR", &address).output().unwrap());
     assert!(refused.errors.contains("runs an earlier version"), "{}", refused.errors);
-    let top = grey(&["top"]);
-    assert!(top.status == 0 && top.text.contains("j1"), "{}{}", top.text, top.errors);
     std::fs::write(home.path("go"), "").unwrap();
 }

@@ -11,7 +11,6 @@ import socket
 import sys
 
 import pytest
-from helper_module import square
 
 import grey
 from grey import programs
@@ -31,24 +30,6 @@ def test_processes_serve_calls_where_entering_is_forbidden_and_their_proof_names
     assert '"process+not-entered+channel"' in json.dumps(calls[0].proof())
 
 
-@pytest.mark.parametrize("is_refused", [False, True])
-def test_processes_are_entered_if_the_cluster_drops_or_refuses_their_channel(client, monkeypatch, is_refused):
-    submit = client.submit
-
-    def without_channels(tasks, **keywords):
-        if is_refused and "channel" in tasks[0]:
-            facts = {"reason": "unknown_field", "field": "tasks[0].channel"}
-            raise grey.RefusedError({"code": "invalid_request", "detail": "no", "status": 400, **facts})
-        return submit([task | {"channel": False} for task in tasks], **keywords)
-
-    monkeypatch.setattr(client, "submit", without_channels)
-    with grey.Executor(client, max_workers=1) as executor:
-        calls = executor.map_futures(square, range(3))
-        assert [call.result(60) for call in calls] == [0, 1, 4]
-    assert len({call.task for call in calls}) == 1
-    assert '"process+entered"' in json.dumps(calls[0].proof())
-
-
 def test_task_with_a_channel_is_never_cached(client):
     for _ in range(2):
         created = client.submit([{"command": ["true"], "channel": True, "cache": "always"}])
@@ -64,7 +45,7 @@ def connection():
         socket.send_fds(ours, [b"c"], pipe)
         for end in pipe:
             os.close(end)
-        yield (made := Connection(theirs, is_channel=True))
+        yield (made := Connection(theirs))
     made.close()
 
 

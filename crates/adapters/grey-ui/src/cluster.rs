@@ -207,8 +207,7 @@ async fn cluster_page(session: Session) -> Result<Response, Failure> {
         records(&session, sees_audit, "applied"),
     )?;
     let nodes = nodes.nodes;
-    // A leader of an earlier version does not know the load.
-    let load = session.call(calls::get_cluster_load()).await.unwrap_or_default();
+    let load = session.call(calls::get_cluster_load()).await?;
     let by_worker: BTreeMap<&str, &NodeStatus> =
         nodes.iter().filter_map(|node| Some((node.worker.as_deref()?, node))).collect();
     let reputations = match status.sampling {

@@ -214,10 +214,9 @@ pub(crate) async fn show(
         waits(&session, &job),
         shown(&session, &job),
     )?;
-    // A leader of an earlier version knows neither contradictions, progress nor the timeline.
-    let contradicted = session.call(calls::list_contradictions(id_of_job).limit(CONTRADICTIONS_SHOWN)).await;
-    let over_time = session.call(calls::get_job_progress(id_of_job)).await.unwrap_or_default();
-    let timeline = session.call(calls::get_job_timeline(id_of_job)).await.unwrap_or_default();
+    let contradicted = session.call(calls::list_contradictions(id_of_job).limit(CONTRADICTIONS_SHOWN)).await?;
+    let over_time = session.call(calls::get_job_progress(id_of_job)).await?;
+    let timeline = session.call(calls::get_job_timeline(id_of_job)).await?;
     let (icon, state) = state_of(&job);
     let next = list.next.as_ref().map(|from| {
         let state =
@@ -247,7 +246,7 @@ pub(crate) async fn show(
         took: duration(end_ms.saturating_sub(job.created_at_ms)),
         waits,
         failures,
-        contradictions: contradicted.map(|list| list.contradictions).unwrap_or_default(),
+        contradictions: contradicted.contradictions,
         undrawn: Some(stages.stages.len())
             .filter(|stages| *stages > 1 && graph.is_none())
             .map(|stages| number(stages as u64)),

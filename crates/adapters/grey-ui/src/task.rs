@@ -86,11 +86,12 @@ async fn proof(session: &Session, task: &TaskStatus) -> Option<Checked> {
     })
 }
 
-async fn contradiction(session: &Session, task: &TaskStatus) -> Option<String> {
-    task.result.as_ref()?;
+async fn contradiction(session: &Session, task: &TaskStatus) -> Result<Option<String>, Failure> {
+    if task.result.is_none() {
+        return Ok(None);
+    }
     let list = calls::list_contradictions(&task.job).from(task.id.as_str()).last(task.id.as_str());
-    // A leader of an earlier version lacks the request.
-    Some(session.call(list).await.ok()?.contradictions.pop()?.detail)
+    Ok(session.call(list).await?.contradictions.pop().map(|found| found.detail))
 }
 
 /// Why a task waits, in sentences.
@@ -124,9 +125,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
     let (job, (waits, cache), proof) =
         tokio::try_join!(session.call(calls::get_job(&task.job)), explained, checked)?;
     let timeline = Timeline::of(&session, &task, &job).await?;
-    // A leader of an earlier version has no samples.
-    let samples =
-        session.call(calls::get_task_usage(id_of_task)).await.map_or(Vec::new(), |usage| usage.samples);
+    let samples = session.call(calls::get_task_usage(id_of_task)).await?.samples;
     let may_rerun = job.ended
         || (task.ended() && may_rerun_part(&job, &session.call(calls::list_job_stages(&task.job)).await?));
     // A task that ran no program has none, and neither has one whose content is deleted.
@@ -174,7 +173,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         proof,
         provenance,
         cache,
-        contradiction: contradiction(&session, &task).await,
+        contradiction: contradiction(&session, &task).await?,
         has_result: result.is_some(),
         may_cancel,
         may_rerun,

@@ -14,7 +14,7 @@ pub(crate) const JSON: &str = "application/json";
 pub(crate) const JSON_LINES: &str = "application/x-ndjson";
 pub(crate) const OCTETS: &str = "application/octet-stream";
 
-/// The header of [`Call::refuse_unplaceable`]. Released servers ignore it, and would refuse an unknown query parameter.
+/// The header of [`Call::refuse_unplaceable`].
 pub const UNPLACEABLE_HEADER: &str = "grey-unplaceable";
 
 /// The failures after which a client may repeat a request.

@@ -1,5 +1,4 @@
-//! The health conditions that follow from the fields of a status. Servers begin with these, and clients derive them
-//! from the status of an earlier server.
+//! The health conditions that follow from the fields of a status. Servers begin with these.
 
 use crate::health::Condition;
 use crate::types::cluster::health::HealthStatus;

@@ -197,11 +197,6 @@ impl Problem {
         self
     }
 
-    /// The name of the member that the server does not know, such as `keep_on_cancel`.
-    pub fn unknown_field(&self) -> Option<&str> {
-        self.field.as_deref().filter(|_| self.reason == Some(Reason::UnknownField))?.rsplit('.').next()
-    }
-
     /// With the field at fault.
     #[must_use]
     pub fn field(mut self, field: impl Into<String>) -> Problem {

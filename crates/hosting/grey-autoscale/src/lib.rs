@@ -241,15 +241,9 @@ impl<'a> Autoscaler<'a> {
                 failure: record.failure(starting, now),
             }
         };
-        let mut request = MachinePools { pools: config.pools.iter().map(offer).collect() };
-        let mut wanted = self.client.call(calls::report_pools(&request)).await;
-        // Servers of 0.3.0 refuse the field.
-        if wanted.as_ref().is_err_and(|error| error.problem().is_some())
-            && request.pools.iter_mut().filter_map(|pool| pool.failure.take()).count() > 0
-        {
-            wanted = self.client.call(calls::report_pools(&request)).await;
-        }
-        for (pool, wanted) in config.pools.iter().zip(wanted?.machines) {
+        let request = MachinePools { pools: config.pools.iter().map(offer).collect() };
+        let wanted = self.client.call(calls::report_pools(&request)).await?;
+        for (pool, wanted) in config.pools.iter().zip(wanted.machines) {
             let most_starting = self.record(&pool.name).most_starting(pool, now);
             let census = census_of(pool);
             self.start(pool, census.to_start(pool, wanted, most_starting), census.staying, servers).await?;

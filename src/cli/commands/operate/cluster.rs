@@ -498,7 +498,7 @@ pub fn cluster(command: &ClusterCommand, target: &Target, output: &Output) -> Re
             }
             ClusterCommand::Prices(arguments) => prices(&client, arguments, output).await?,
             ClusterCommand::ExportKey { tenant } => {
-                output.bytes(&export_key(&client, tenant.as_deref(), target, output).await?)?
+                output.bytes(&export_key(&client, tenant.as_deref(), target).await?)?
             }
             ClusterCommand::Root { quorum } => {
                 let bytes = client.call(calls::get_cluster_root()).await?;

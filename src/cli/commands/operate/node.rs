@@ -222,10 +222,6 @@ fn described(node: &NodeStatus) -> String {
         harmless(&node.tier),
     );
     text.extend(node.owner.as_deref().map(|owner| format!("owner     {}\n", harmless(owner))));
-    // The protocol cannot tell a worker why its registration is refused.
-    if node.owner.is_some() && node.shape.is_none() {
-        text.push_str("          not registered; a worker with an owner must be newer than Grey 0.3.0\n");
-    }
     if let Some(address) = &node.address {
         text.push_str(&format!("address   {}\n", harmless(address)));
     }

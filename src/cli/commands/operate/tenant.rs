@@ -251,18 +251,20 @@ async fn cache(
         None => calls::get_cache_settings(),
     };
     let CacheSettings { unproved } = client.call(call.tenant(name)).await?;
-    // Earlier releases count no lookups.
-    let lookups = client.call(calls::get_cache_lookups().tenant(name)).await.ok();
+    let lookups = client.call(calls::get_cache_lookups().tenant(name)).await?;
     let results = if unproved { "also the unproved results of clients" } else { "only results with a proof" };
-    let rate = lookups.and_then(|CacheLookups { hits, misses, since_ms }| {
-        let (percent, since) = ((100 * hits).checked_div(hits + misses)?, grey_proof::utc(since_ms?)?);
-        Some(format!(
-            "hit rate of build tools: {percent} % ({hits} of {} lookups since {since})\n",
-            hits + misses
-        ))
-    });
+    let rate = hit_rate(&lookups);
     let text = || format!("the cache of {name} has {results}\n{}", rate.unwrap_or_default());
     output.result(&serde_json::json!({ "unproved": unproved, "lookups": lookups }), text).map(|()| 0)
+}
+
+/// A line about the lookups of build tools, if there were any.
+fn hit_rate(lookups: &CacheLookups) -> Option<String> {
+    let hits = lookups.hits;
+    let all = hits + lookups.misses;
+    let percent = (100 * hits).checked_div(all)?;
+    let since = grey_proof::utc(lookups.since_ms?)?;
+    Some(format!("hit rate of build tools: {percent} % ({hits} of {all} lookups since {since})\n"))
 }
 
 fn pruned(deleted: &grey_api::UploadsDeleted) -> String {

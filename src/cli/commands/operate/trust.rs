@@ -1,6 +1,6 @@
 //! `grey trust`: the trust policy, and the appraisal of evidence.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use grey_api::{TrustPolicyChange, TrustPolicyStatus, calls};
 use grey_client::connection::session::{Target, connect};
@@ -54,32 +54,10 @@ pub enum PolicyCommand {
     },
 }
 
-/// Whether a value is more than empty tables and lists.
-fn has_setting(value: &toml::Value) -> bool {
-    match value {
-        toml::Value::Table(table) => table.values().any(has_setting),
-        toml::Value::Array(items) => !items.is_empty(),
-        _ => true,
-    }
-}
-
-/// Reads the file of a new policy. Servers of earlier versions accept one that sets nothing, so this side refuses it.
-fn read_new_policy(file: &Path) -> Result<String, Error> {
-    let text = read_policy_text(file)?;
-    if text.parse::<toml::Table>().is_ok_and(|table| !has_setting(&table.into())) {
-        let message =
-            format!("{} sets nothing, so it would allow any binary; the policy stays", file.display());
-        return Err(
-            Error::usage(message).hint("`grey trust policy set --default` asks for the default policy")
-        );
-    }
-    Ok(text)
-}
-
 /// The digest of a new policy, and what it allows in addition.
 fn change_text(status: &TrustPolicyStatus) -> String {
     let additions = match status.newly_allowed.as_deref() {
-        None => "this server does not tell what it allows in addition\n".to_owned(),
+        None => "the earlier policy cannot be read, so the two were not compared\n".to_owned(),
         Some([]) => "it allows nothing in addition\n".to_owned(),
         Some(lines) => lines.iter().map(|line| format!("it also allows {}\n", harmless(line))).collect(),
     };
@@ -97,7 +75,7 @@ pub fn trust(
         TrustCommand::Policy(PolicyCommand::Check(file)) => return check_policy(file, output),
         TrustCommand::Policy(PolicyCommand::Show) => None,
         TrustCommand::Policy(PolicyCommand::Set { file, .. }) => {
-            let policy = file.as_deref().map_or_else(|| Ok(DEFAULT_POLICY.to_owned()), read_new_policy)?;
+            let policy = file.as_deref().map_or_else(|| Ok(DEFAULT_POLICY.to_owned()), read_policy_text)?;
             Some(TrustPolicyChange { policy })
         }
     };

@@ -87,17 +87,14 @@ pub fn image(
             let entry = UnprovedRequest { value, blobs: image.into_iter().chain(image_layers).collect() };
             let key = Digest::of(name.to_string().as_bytes()).to_string();
             let earlier = client.call(calls::get_image_name(&key).tenant(tenant.as_deref())).await.ok();
-            match client.call(calls::set_image_name(&key, &entry).tenant(tenant.as_deref())).await {
-Ok(now) if earlier.as_ref().is_some_and(|earlier| earlier.value != now.value) => output.note(&format!(
-"this replaces the earlier upload of {name}, even if that has another architecture; Bazel keeps \
-                     its old outputs until you change `container-image` or `cache-silo-key`")),
-                Ok(_) => output.note(&format!("builds can use container-image=docker://{name}")),
-                Err(grey_api::ClientError::Refused(problem))
-                    if problem.code == grey_api::ErrorCode::NotFound =>
-                {
-                    output.note("this cluster needs an upgrade to store image names")
-                }
-                Err(error) => return Err(error.into()),
+            let now = client.call(calls::set_image_name(&key, &entry).tenant(tenant.as_deref())).await?;
+            if earlier.is_some_and(|earlier| earlier.value != now.value) {
+                output.note(&format!(
+                    "this replaces the earlier upload of {name}, even if that has another architecture; Bazel keeps \
+                     its old outputs until you change `container-image` or `cache-silo-key`"
+                ));
+            } else {
+                output.note(&format!("builds can use container-image=docker://{name}"));
             }
         }
         output.result(&blob, || format!("{}/{}\n", blob.digest, blob.size_bytes)).map(|()| 0)

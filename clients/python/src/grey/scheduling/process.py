@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from grey import programs
 from grey.errors import BrokenConnectionError, CallError, GreyError, RefusedError, UnreachableError
 from grey.futures.results import Output, Place
-from grey.shipping.bundle import LAUNCHER
 from grey.worker import formats
 from grey.worker.formats import MESSAGE, NUMBERS, PROGRESS, PROTOCOL, message
 
@@ -39,7 +38,7 @@ BATCH_GROWTH = 16
 FIRST_WAIT = 0.004
 MAX_WAIT = 0.5
 WAIT_GROWTH = 1.3
-# A running task that refuses so many first connections will take none, as on an old worker without namespaces.
+# A running task that refuses so many first connections will take none.
 MAX_REFUSALS = 8
 ENDED_STATES = ("completed", "failed", "cancelled")
 # The exit codes of a supervisor whose last call has its record.
@@ -97,7 +96,6 @@ class Process:
         self._is_cancelled = False
         self._attempt = 0
         self._program: programs.Program | None = None
-        self._uses_channel = pool.builder.declares_channels
         self._sending = threading.Lock()
         # The large values that it has, and those of them that are inputs of its task.
         self._values = {value.number: weakref.ref(value) for value in start.values}
@@ -208,9 +206,6 @@ class Process:
                 self._close()
                 is_refusal = not isinstance(error, RefusedError) or error.retry_after is None
                 refusals += is_refusal and self.connected_at is None
-                if self.connected_at is None and self._pool.builder.declares_channels:
-                    # An older cluster or worker runs the task without its channel, and a newer one may forbid programs.
-                    self._uses_channel = refusals % 2 == 0
                 if refusals == MAX_REFUSALS:
                     self._pool.without_processes(self.queue)
                     self.retire()
@@ -232,8 +227,7 @@ class Process:
 
     def _greet(self) -> None:
         """Open a connection, and learn which batch the process has."""
-        command = [self._workplace.surroundings.python, "-S", LAUNCHER, formats.CONNECT]
-        self._program = programs.start(self._client.transport, self.task, None if self._uses_channel else command)
+        self._program = programs.start(self._client.transport, self.task, None)
         self._send(message(formats.HELLO, pickle.dumps((self._reader.offset, self._pool.executor.echo), PROTOCOL)))
         while self._receive() != formats.STATE:
             pass

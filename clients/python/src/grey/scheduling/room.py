@@ -19,7 +19,7 @@ USUAL = {"cpu_millicores": 1000, "memory_bytes": 64 << 20, "timeout_ms": 3_600_0
 
 
 class Room:
-    """The latest status of an executor's tenant. Earlier versions of Grey say nothing about the room."""
+    """The latest status of an executor's tenant."""
 
     def __init__(self, client: Client, submitter: Submitter) -> None:
         self._client = client

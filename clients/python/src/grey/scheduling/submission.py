@@ -85,10 +85,6 @@ class Submitter:
                     return self.patiently(submit, is_wanted)
             except RefusedError as error:
                 field = error.problem.get("field") or ""
-                is_unknown = error.reason == "unknown_field" and field.rpartition(".")[2] == "channel"
-                if is_unknown and any("channel" in task for task in tasks):
-                    self._builder.declares_channels = False
-                    continue
                 if error.code == "quota_exceeded" and field.endswith("output_limit_bytes"):
                     fitting = f'output_limit="{fitting_output_limit(error.problem.get("limit") or 0)}"'
                     error.hint = f"each task reserves its output limit; lower it: grey.Options({fitting})"

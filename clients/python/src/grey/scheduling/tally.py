@@ -65,6 +65,6 @@ class Tally:
                 )
                 self._sent = body
             except (GreyError, TimeoutError) as error:
-                # Older clusters refuse all reports. In an outage, the processes must not wait one after another.
+                # A refusal would repeat. In an outage, the processes must not wait one after another.
                 is_final = isinstance(error, RefusedError) and error.retry_after is None
                 self._paused_until = math.inf if is_final else time.monotonic() + REQUEST_SECONDS

@@ -87,8 +87,6 @@ class TaskBuilder:
     environments: Environments = field(init=False)
     _environment: Surroundings | None = None
     _editable: dict[Path, Stamp] = field(default_factory=dict)
-    declares_channels: bool = True
-    """False once a server has refused that member of a task."""
 
     def __post_init__(self) -> None:
         """Prepare the uploads."""
@@ -294,8 +292,7 @@ class TaskBuilder:
         request = self._request(function, place, [SERVE, function.name, *limits], inputs)
         # A further attempt would have none of the calls.
         request["retries"] = {"failure": 0, "infrastructure": 0}
-        if self.declares_channels:
-            request["channel"] = True
+        request["channel"] = True
         return cast("TaskRequest", request)
 
     def single_calls(self, calls: Sequence[Call]) -> list[TaskRequest]:

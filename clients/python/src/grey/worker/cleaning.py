@@ -12,7 +12,7 @@ import sys
 from stat import S_ISDIR
 
 from .baseline import Baseline, entries_of, status_of
-from .connection import SOCKET, scratch_directory
+from .connection import scratch_directory
 from .formats import KEPT_RESULT, O_PATH, RESULT, STREAM_FILE, VALUE_FILE
 from .holdings import open_files, outline, running_beside
 from .initialized import initialized, initialized_classes, used_objects
@@ -83,7 +83,7 @@ class Cleaner:
         self.retimed: set[str] = set()
         roots = [WORK, *([scratch] if is_own else []), self.out]
         own = [f"{self.out}/{name}" for name in (RESULT, KEPT_RESULT)]
-        own += [f"{scratch}/{name}" for name in (SOCKET, LIBRARY_CACHE, *map(STREAM_FILE.format, (1, 2)))]
+        own += [f"{scratch}/{name}" for name in (LIBRARY_CACHE, *map(STREAM_FILE.format, (1, 2)))]
         values = f"{WORK}/{VALUE_FILE.format('')}"
         try:
             exempt = {*own, *mount_points()} - {*roots}

@@ -1,17 +1,14 @@
 """The connection between a process and its client.
 
-The task's channel brings the supervisor 2 pipes for each connection. Without a channel, the client starts a program
-inside of the task, which hands over its standard streams in the same way. So calls go on while there is no connection,
-and a new one continues where the last one broke.
+The task's channel brings the supervisor 2 pipes for each connection. So calls go on while there is no connection, and a
+new one continues where the last one broke.
 """
 
 from __future__ import annotations
 
 import _socket
 import os
-import stat
 import sys
-import time
 
 from .formats import MESSAGE, PIECE_BYTES
 
@@ -19,10 +16,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-SOCKET = "calls.socket"
-# How long the program waits for a supervisor that is starting, and how often it looks.
-LISTEN_SECONDS = 30.0
-LISTEN_INTERVAL = 0.002
 DESCRIPTOR_BYTES = 4
 # The size of a read between messages, and of a buffer that the next message reuses. New memory costs more than a copy.
 READ_BYTES = 16 << 10
@@ -37,10 +30,8 @@ def scratch_directory() -> str:
     return os.environ.get("TMPDIR", ".")
 
 
-def take_channel() -> _socket.socket | None:
-    """The task's channel, if its standard input is one. Calls then find that input empty."""
-    if not stat.S_ISSOCK(os.fstat(0).st_mode):
-        return None
+def take_channel() -> _socket.socket:
+    """The task's channel, which is its standard input. Calls then find that input empty."""
     channel, nothing = _socket.socket(fileno=os.dup(0)), os.open(os.devnull, os.O_RDONLY)
     os.dup2(nothing, 0)
     os.close(nothing)
@@ -48,42 +39,12 @@ def take_channel() -> _socket.socket | None:
     return channel
 
 
-def listen() -> _socket.socket:
-    """The socket at which the supervisor takes the connections of programs."""
-    listener, before = _socket.socket(_socket.AF_UNIX), os.getcwd()  # noqa: PTH109
-    # The whole path may be too long for an address.
-    os.chdir(scratch_directory())
-    listener.bind(SOCKET)
-    os.chdir(before)
-    listener.listen()
-    return listener
-
-
-def connect() -> int:
-    """Hand the standard streams to the supervisor, and wait until it closes them. Returns the exit status."""
-    os.chdir(scratch_directory())
-    own, deadline = _socket.socket(_socket.AF_UNIX), time.monotonic() + LISTEN_SECONDS
-    while own.connect_ex(SOCKET):
-        if time.monotonic() > deadline:
-            return 1
-        time.sleep(LISTEN_INTERVAL)
-    streams = b"".join(number.to_bytes(DESCRIPTOR_BYTES, sys.byteorder) for number in (0, 1))
-    own.sendmsg([b"c"], [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, streams)])
-    os.close(0)
-    os.close(1)
-    own.recv(1)
-    return 0
-
-
 class Connection:
     """The supervisor's end of a connection. No method waits, and each raises `OSError` once it has broken."""
 
-    def __init__(self, origin: _socket.socket, *, is_channel: bool) -> None:
-        self.program = None if is_channel else _socket.socket(fileno=origin._accept()[0])  # type: ignore[attr-defined]  # noqa: SLF001
-        _, rights, _, _ = (self.program or origin).recvmsg(1, _socket.CMSG_SPACE(2 * DESCRIPTOR_BYTES))
+    def __init__(self, channel: _socket.socket) -> None:
+        _, rights, _, _ = channel.recvmsg(1, _socket.CMSG_SPACE(2 * DESCRIPTOR_BYTES))
         if not rights:
-            if self.program:
-                self.program.close()
             raise BrokenPipeError
         streams = rights[0][2]
         self.source = int.from_bytes(streams[:DESCRIPTOR_BYTES], sys.byteorder)
@@ -136,8 +97,6 @@ class Connection:
         return True
 
     def close(self) -> None:
-        """End the connection, and its program."""
+        """End the connection."""
         os.close(self.source)
         os.close(self.sink)
-        if self.program:
-            self.program.close()

@@ -31,9 +31,8 @@ STREAM_FILE = "calls.{}"
 # goes together with `O_DIRECTORY`.
 O_PATH, O_TMPFILE = 0o10000000, 0o20000000
 
-# Arguments of the launcher. `SERVE` is a task that takes calls, and `CONNECT` the program that connects it to a client.
+# Arguments of the launcher. `SERVE` is a task that takes calls.
 SERVE = "--serve"
-CONNECT = "--connect"
 SINGLE = "--call"
 
 PROTOCOL = 5

@@ -6,9 +6,8 @@ import os
 import sys
 from binascii import a2b_base64
 
-from .connection import connect
 from .exits import exit_now
-from .formats import BATCH_FILE, BATCH_VARIABLE, CONNECT, SERVE
+from .formats import BATCH_FILE, BATCH_VARIABLE, SERVE
 from .runner import Runner
 from .streams import Streams
 from .supervisor import Supervisor
@@ -28,8 +27,6 @@ def own_batch() -> bytes:
 
 def main() -> NoReturn:
     """Run the task. Python's own end takes longer than many calls, so this ends it as `multiprocessing` does."""
-    if sys.argv[1] == CONNECT:
-        exit_now(connect(), has_run_calls=False)
     out = os.environ["GREY_OUT"]
     if sys.argv[1] == SERVE:
         exit_now(Supervisor(out, *map(float, sys.argv[3:])).run(), has_run_calls=False)

@@ -9,7 +9,7 @@ import time
 from select import select
 
 from .child import BATCH_DONE, Child
-from .connection import Connection, listen, scratch_directory, take_channel
+from .connection import Connection, scratch_directory, take_channel
 from .formats import (
     BATCH,
     BROKEN,
@@ -74,7 +74,6 @@ class Supervisor:
         self.channel = take_channel()
         self.child = Child(out, self.streams)
         self.journal = Journal(f"{out}/{RESULT}")
-        self.listeners = {one.fileno(): one for one in (self.channel, listen()) if one}
         self.connection: Connection | None = None
         # The bytes of the journal that are whole records, and those that the client has. It says so first.
         self.whole = 0
@@ -127,12 +126,12 @@ class Supervisor:
     def wait(self, seconds: float) -> bool:
         """Wait for an event, and handle those of the client. Returns whether the child has ended its batch."""
         connection = self.connection
-        sources = [self.child.events, *self.listeners, *([connection.source] if connection else [])]
+        sources = [self.child.events, self.channel.fileno(), *([connection.source] if connection else [])]
         ready, _, _ = select(sources, [connection.sink] if connection and connection.outgoing else [], [], seconds)
         try:
-            if listener := next((self.listeners[one] for one in ready if one in self.listeners), None):
+            if self.channel.fileno() in ready:
                 self.disconnect()
-                self.connection = Connection(listener, is_channel=listener is self.channel)
+                self.connection = Connection(self.channel)
             elif connection and connection.source in ready:
                 self.heard_at = time.monotonic()
                 for kind, content in connection.receive():

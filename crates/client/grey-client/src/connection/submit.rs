@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClientError, ErrorCode, JobCreated, JobRequest, TaskRequest, calls};
+use grey_api::{Client, ClientError, ErrorCode, JobCreated, JobRequest, calls};
 use grey_request::{BUILDS_LABEL, COMMIT_LABELS};
 
 use super::names::{Names, Purpose, kind_of_id};
@@ -47,36 +47,6 @@ async fn with_earlier_commit(
     (labels != request.labels).then(|| JobRequest { labels, ..request.clone() })
 }
 
-/// The request without a field that the server has refused as unknown, if the field is a default. Defaults must not keep
-/// a job from running.
-pub fn without_unknown_default(
-    request: &JobRequest,
-    error: &ClientError,
-    reporter: &dyn Reporter,
-) -> Option<JobRequest> {
-    // The result of a task tells if it has dropped files, or has no list of changes.
-    let (remove, purpose): (fn(&mut TaskRequest), _) = match error.problem()?.unknown_field()? {
-        "keep_on_cancel" => (|task| task.keep_on_cancel = false, Some("keep the files of cancelled tasks")),
-        "download_cache" => (|task| task.download_cache = false, Some("keep downloads")),
-        "input_times" => (|task| task.input_times = None, None),
-        "list_changes" => (|task| task.list_changes = false, None),
-        "best_effort_outputs" => (drop_best_effort_outputs, None),
-        _ => return None,
-    };
-    let mut plain = request.clone();
-    plain.tasks.iter_mut().for_each(remove);
-    if let Some(purpose) = purpose {
-        reporter.notify(NoticeKind::SettingIgnored, &format!("this cluster needs an upgrade to {purpose}"));
-    }
-    (plain != *request).then_some(plain)
-}
-
-fn drop_best_effort_outputs(task: &mut TaskRequest) {
-    if core::mem::take(&mut task.best_effort_outputs) {
-        task.optional_outputs.clear();
-    }
-}
-
 /// Submits a job under a key, a random one unless one is given. Retries until the cluster accepts or refuses
 /// it. Restarts a local cluster that has ended meanwhile. A caller that `waits` for the job gets a refusal of a task that
 /// the local cluster cannot run, and any other one a warning.
@@ -98,10 +68,7 @@ pub async fn submit_job(
                 return Ok(created);
             }
             Err(error) => {
-                let repeated = with_earlier_commit(client, &request, &error).await;
-                if let Some(repeated) =
-                    repeated.or_else(|| without_unknown_default(&request, &error, reporter))
-                {
+                if let Some(repeated) = with_earlier_commit(client, &request, &error).await {
                     request = Cow::Owned(repeated);
                     continue;
                 }

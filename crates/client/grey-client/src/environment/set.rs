@@ -179,11 +179,6 @@ impl Environments {
             return Ok(Vec::new());
         }
         let capacity = client.call(calls::get_capacity().tenant(request.tenant.as_deref())).await?;
-        if capacity.sandbox.is_none() {
-            return Err(Error::failed("this cluster's version of Grey has no environments").hint(
-                "upgrade it, which `grey down` does for the local cluster; or use --environment none",
-            ));
-        }
         let (tenant, allows_host_network, mut all) = (&capacity.tenant, capacity.host_network, Vec::new());
         let site = Site { target, client, tenant, allows_host_network, mode, reporter };
         for ((wanted, _), Shared { source, walk, tasks }) in &self.all {

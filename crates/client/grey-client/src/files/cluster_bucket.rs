@@ -175,7 +175,7 @@ pub async fn download<'a>(
         return None;
     }
     let urls = calls::get_task_output_parts(&result.task, file.number.into()).attempt(result.attempt);
-    // An earlier version does not know the path.
+    // After a failure, a server sends the file or says why it cannot.
     let first = client.call(urls.clone()).await.ok()?;
     if !has_way(&first.parts.first()?.url, file.size_bytes).await {
         return None;

@@ -12,8 +12,6 @@ use crate::error::{Error, RUN_FAILED, UNREACHABLE};
 use crate::{NoticeKind, Reporter, harmless};
 
 const PROGRAM: &str = "@inspect";
-/// The exit status on a worker that lacks the program.
-const NOT_FOUND: u8 = 127;
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 /// How long a command that needs a running task waits for an assigned one.
 pub const START_LIMIT: Duration = Duration::from_secs(5);
@@ -55,15 +53,9 @@ pub async fn inspect(
         Error::failed(format!("in {task}: {}", reason.unwrap_or_else(|| format!("exit code {exit_code}"))));
     match exit_code {
         0 => Ok(()),
-        NOT_FOUND => Err(earlier_worker(task)),
         RUN_FAILED => Err(Error { code: Some(ErrorCode::Conflict.name()), ..failure }),
         _ => Err(failure),
     }
-}
-
-fn earlier_worker(task: &str) -> Error {
-    Error::failed(format!("the worker of {task} has an earlier version of Grey, or the task began under one"))
-        .hint(format!("upgrade the worker, or use `grey task exec {task}`"))
 }
 
 /// Enters a task as soon as its program runs, also after an outage. It never returns for a task that has finished.

@@ -225,8 +225,8 @@ impl Destination {
         self.download(path, expected, client, source).await
     }
 
-    /// Saves the small ones of these output files from batches, and returns their paths. It stops at a refusal: an
-    /// earlier version sends single files, and some may not have expired.
+    /// Saves the small ones of these output files from batches, and returns their paths. It stops at a refusal,
+    /// because some single files may not have expired.
     pub async fn download_small<'a>(
         &self,
         files: Vec<(&'a Path, &'a FileStatus)>,

@@ -15,8 +15,6 @@ const WAY_TO_EACH: &str = "`grey task result TASK` has the message of each";
 pub async fn warn_of_results(client: &Client, job: &str, reporter: &dyn Reporter) {
     let found = match client.call(calls::get_job_warnings(job)).await {
         Ok(found) => found,
-        // Earlier servers lack this request.
-        Err(error) if error.problem().is_some_and(|problem| problem.status < 429) => return,
         Err(error) => {
             return reporter.notify(
                 NoticeKind::ResultIncomplete,

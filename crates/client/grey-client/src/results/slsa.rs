@@ -12,28 +12,10 @@ use crate::error::Error;
 use crate::files::reading::digest_of;
 use crate::{NoticeKind, Reporter, harmless};
 
-const SHARED_KEY: &str = "until its upgrade, this server signs the exports of all tenants with the same key";
-
 /// The key of the named tenant, or of the user's.
-pub async fn export_key(
-    client: &Client,
-    named: Option<&str>,
-    target: &Target,
-    reporter: &dyn Reporter,
-) -> Result<Vec<u8>, Error> {
-    // A server with a single key refuses the parameter, even an empty one.
+pub async fn export_key(client: &Client, named: Option<&str>, target: &Target) -> Result<Vec<u8>, Error> {
     let own = target.tenant().unwrap_or_default();
-    let key = match client.call(calls::get_export_key().tenant(named.unwrap_or(&own))).await {
-        Err(error) if error.problem().is_some_and(|problem| problem.field.as_deref() == Some("query")) => {
-            if named.is_some() {
-                return Err(Error::failed(SHARED_KEY).hint("leave out --tenant for that key"));
-            }
-            reporter.notify(NoticeKind::WeakEvidence, &format!("warning: {SHARED_KEY}"));
-            client.call(calls::get_export_key()).await?
-        }
-        key => key?,
-    };
-    Ok(key.to_vec())
+    Ok(client.call(calls::get_export_key().tenant(named.unwrap_or(&own))).await?.to_vec())
 }
 
 /// The export that a user asks for.
@@ -59,18 +41,16 @@ impl Export<'_> {
         let bytes = client.call(call.clone()).await?;
         let (mut envelope, mut statement) = opened(&bytes)?;
         let builder = statement["predicate"]["runDetails"]["builder"]["id"].as_str().unwrap_or_default();
-        let tenant = builder.split_once(":tenant:").map(|(_, tenant)| harmless(tenant));
-        match &tenant {
-            Some(tenant) => reporter
-                .note(&format!("`grey cluster export-key --tenant {tenant}` prints the key for this export")),
-            None => reporter.notify(NoticeKind::WeakEvidence, &format!("warning: {SHARED_KEY}")),
+        if let Some((_, tenant)) = builder.split_once(":tenant:") {
+            let tenant = harmless(tenant);
+            reporter.note(&format!("`grey cluster export-key --tenant {tenant}` prints the key for this export"));
         }
         if !self.is_sigstore {
             return Ok(bytes.to_vec());
         }
         let subjects = |statement: &Value| statement["subject"].as_array().map_or(0, Vec::len);
-        if let Some(file) =
-            self.file.filter(|_| tenant.is_some() && subjects(&statement) > MAX_SIGSTORE_SUBJECTS)
+        if let Some(file) = self.file
+            && subjects(&statement) > MAX_SIGSTORE_SUBJECTS
         {
             let digest = digest_of(file)?.1.to_string();
             (envelope, statement) = opened(&client.call(call.digest(digest.as_str())).await?)?;

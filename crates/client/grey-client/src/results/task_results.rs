@@ -96,12 +96,12 @@ pub async fn save_kept_files(
         reporter.notify(NoticeKind::ResultIncomplete, &harmless(&kept.message));
     }
     let count = count_of_files(kept);
-    // A worker that lists changes also keeps files.
+    // Without new files, a list of changes can still name removed ones.
     if count == 0 && kept.has_changes.is_none() {
         reporter.notify(
             NoticeKind::DataLost,
             &format!(
-                "{} has kept no files; either it wrote none, or its worker is older than Grey 0.4.0",
+                "{} has kept no files",
                 task.id
             ),
         );

@@ -113,11 +113,6 @@ async fn finish(
     let has_removed =
         wishes.results.as_ref().and_then(Destination::top).is_some_and(Landing::has_applied_removals);
     summarise(&if has_removed { without_removals(result) } else { result.clone() }, reporter);
-    let lacks_changes =
-        result.has_changes.is_none() && result.outcome == "exited" && result.cached_from.is_none();
-    if lacks_changes && asked.is_some_and(|asked| asked.list_changes) {
-        reporter.notify(NoticeKind::InputsDiffer, "`like_shell` had no effect, so all inputs had the same time; the cluster and its worker need an upgrade");
-    }
     if let Some(asked) = asked {
         advise(client, asked, result, reporter).await;
     }

@@ -23,7 +23,7 @@ use outputs::{has_project, keep_changes, keep_unasked_changes, keeps_changes, ra
 
 use crate::Reporter;
 use crate::connection::session::{Target, connect};
-use crate::connection::submit::{note_duplicate, submit_job, warn_of, without_unknown_default};
+use crate::connection::submit::{note_duplicate, submit_job, warn_of};
 use crate::environment::{BuildSettings, Environments};
 use crate::error::Error;
 use crate::files::local_inputs::Reading;
@@ -159,19 +159,8 @@ impl Sent<'_> {
     /// Makes the job that of a schedule.
     pub async fn schedule(&self, settings: ScheduleRequest) -> Result<ScheduleStatus, Error> {
         let Sent { client, request, inputs, reporter, .. } = self;
-        let set =
-            async |job| client.call(calls::set_schedule(&ScheduleRequest { job, ..settings.clone() })).await;
-        let submit = async || {
-            let mut job = request.clone();
-            loop {
-                let answer = set(job.clone()).await;
-                match answer.as_ref().err().and_then(|error| without_unknown_default(&job, error, *reporter))
-                {
-                    Some(plain) => job = plain,
-                    None => return Ok(answer?),
-                }
-            }
-        };
+        let schedule = ScheduleRequest { job: request.clone(), ..settings };
+        let submit = async || Ok(client.call(calls::set_schedule(&schedule)).await?);
         let created = upload::resending(inputs, client, *reporter, submit).await?;
         warn_of(&created.notes, *reporter);
         Ok(created)

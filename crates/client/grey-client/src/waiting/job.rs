@@ -15,8 +15,6 @@ use crate::results::task_results::task_page;
 use crate::system::interrupts;
 use crate::{Reporter, harmless};
 
-/// How often `wait` looks whether cancelled tasks have stopped.
-const STOPPING_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of failed tasks to read for the causes of a failure.
 const MAX_FAILURES: u64 = 10_000;
 const CAUSES_SHOWN: usize = 8;
@@ -78,14 +76,8 @@ pub async fn until_end(
                     }
                 };
                 tries = 0;
-                if status.ended && status.ended_at_ms.is_some() {
-                    break status;
-                }
                 if status.ended {
-                    // Older servers do not wait until cancelled tasks have stopped. Their last output is missing until
-                    // then.
-                    tokio::time::sleep(STOPPING_INTERVAL).await;
-                    continue;
+                    break status;
                 }
                 wait_ms = later_ms;
                 if reporter.shows_progress() {

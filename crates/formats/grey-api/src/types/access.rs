@@ -282,7 +282,7 @@ pub struct TokenStatus {
     pub expires_at_ms: u64,
     /// The name of its creator.
     pub created_by: String,
-    /// An id that the tokens of one person share. Older servers do not send it.
+    /// An id that the tokens of one person share. Servers of 0.5.0 do not send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<String>,
     /// Whether it has expired.

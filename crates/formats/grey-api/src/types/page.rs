@@ -20,7 +20,7 @@ pub struct Identity {
     /// The tenant, for a role within a tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// A job is the sender's own if its `person` is one of these ids. Older servers do not send them.
+    /// A job is the sender's own if its `person` is one of these ids. Servers of 0.5.0 do not send them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub persons: Vec<String>,
 }
@@ -30,7 +30,7 @@ impl Identity {
     pub fn owns(&self, person: Option<&String>, submitter: &str) -> bool {
         match person {
             Some(person) => self.persons.contains(person),
-            // A server of an earlier version knows people by their names.
+            // A server of 0.5.0 knows people by their names.
             None => submitter == self.name,
         }
     }

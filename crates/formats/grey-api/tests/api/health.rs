@@ -1,4 +1,4 @@
-//! The health that follows from the fields of a status, such as that of a server of 0.3.0.
+//! The health that follows from the fields of a status.
 
 use grey_api::health::Condition;
 use grey_api::{ClusterStatus, HealthStatus, RetentionStatus};

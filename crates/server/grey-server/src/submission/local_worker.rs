@@ -7,9 +7,6 @@ use grey_core::{SandboxLevel, State, TaskSpec, Worker};
 use crate::node::Node;
 use crate::views::unmet_need;
 
-/// The script that the executors of the Python packages 0.3.0 and 0.4.0 run.
-const RELEASED_PYTHON_LAUNCHER: &str = ".grey/calls.py";
-
 /// Each task that cannot run costs a read of the state, so these stand for any further ones.
 const MAX_NOTES: usize = 5;
 
@@ -57,9 +54,7 @@ async fn check(
     else {
         return Ok(None);
     };
-    // Released executors wait for their calls, and cannot ask for the refusal.
-    let is_python_call = spec.command.get(1).is_some_and(|script| script == RELEASED_PYTHON_LAUNCHER);
-    if unplaceable == Unplaceable::Queue && !is_python_call {
+    if unplaceable == Unplaceable::Queue {
         let task =
             if spec.name.is_empty() { "a task".to_owned() } else { format!("the task `{}`", spec.name) };
         return Ok(Some(format!("{task} cannot run on the local cluster, so it waits: {reason}; {hint}")));

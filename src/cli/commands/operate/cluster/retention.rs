@@ -1,6 +1,6 @@
 //! `grey cluster retention`.
 
-use grey_api::{Client, ClientError, PlannedRetention, Reason, RetentionTimes, calls};
+use grey_api::{Client, PlannedRetention, RetentionTimes, calls};
 use grey_client::clock::wall_ms;
 use grey_client::error::Error;
 use grey_client::{NoticeKind, Reporter, units};
@@ -82,16 +82,6 @@ fn warning(plan: &PlannedRetention, in_force: &RetentionTimes) -> String {
     )
 }
 
-async fn change(client: &Client, request: RetentionTimes) -> Result<RetentionTimes, ClientError> {
-    match client.call(calls::set_retention(&request)).await {
-        // An earlier version never waits.
-        Err(ClientError::Refused(problem)) if request.now && problem.reason == Some(Reason::UnknownField) => {
-            client.call(calls::set_retention(&RetentionTimes { now: false, ..request })).await
-        }
-        answer => answer,
-    }
-}
-
 pub async fn retention(
     client: &Client,
     arguments: &RetentionArguments,
@@ -101,7 +91,7 @@ pub async fn retention(
     let in_force = if request == RetentionTimes::default() {
         client.call(calls::get_retention()).await?
     } else {
-        change(client, request).await?
+        client.call(calls::set_retention(&request)).await?
     };
     output.result(&in_force, || text(&in_force))?;
     if let Some(plan) = client.call(calls::get_cluster()).await?.retention.planned {

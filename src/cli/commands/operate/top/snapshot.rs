@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use grey_api::{
-    Client, ClientError, ClusterStatus, EqualWorkers, ErrorCode, HealthStatus, JobStatus, NodeStatus,
+    Client, ClientError, ClusterStatus, EqualWorkers, HealthStatus, JobStatus, NodeStatus,
     TaskStatus, TenantStatus, UsageSample, WorkerStatus, calls,
 };
 use grey_client::waiting::job::{is_stopping, waiting_reason};
@@ -244,12 +244,7 @@ impl Snapshot {
     /// Fetches the state of a cluster from its leader. The API leaves out whatever belongs to other tenants.
     pub async fn of(client: &Client) -> Result<Snapshot, ClientError> {
         // Asking first keeps a refusal for each refresh out of the audit log.
-        let is_member = match client.call(calls::get_identity()).await {
-            // An earlier version has no such request.
-            Err(ClientError::Refused(problem)) if problem.code == ErrorCode::NotFound => false,
-            identity => identity?.tenant.is_some(),
-        };
-        if is_member {
+        if client.call(calls::get_identity()).await?.tenant.is_some() {
             return Snapshot::of_member(client).await?.with_work(client).await;
         }
         let cluster = client.call(calls::get_cluster()).await?;
@@ -277,19 +272,10 @@ impl Snapshot {
     async fn with_work(self, client: &Client) -> Result<Snapshot, ClientError> {
         let (mut jobs, mut tasks) = (Vec::new(), Vec::new());
         if self.jobs_live > 0 {
-            tasks = match client.call(calls::list_busiest_tasks()).await {
-                // An earlier version has no such list.
-                Err(ClientError::Refused(_)) => Vec::new(),
-                busiest => busiest?.tasks.into_iter().filter_map(TaskView::new).collect(),
-            };
+            let busiest = client.call(calls::list_busiest_tasks()).await?;
+            tasks = busiest.tasks.into_iter().filter_map(TaskView::new).collect();
             let page = calls::list_jobs().limit(JOBS_SHOWN as u64);
-            let mut newest = match client.call(page.clone().state("active")).await {
-                // An earlier version has no such filter.
-                Err(ClientError::Refused(problem)) if problem.code == ErrorCode::InvalidRequest => {
-                    client.call(page.clone()).await?
-                }
-                newest => newest?,
-            };
+            let mut newest = client.call(page.clone().state("active")).await?;
             if newest.jobs.len() < JOBS_SHOWN && (newest.jobs.len() as u64) < self.jobs_live {
                 // The filter leaves out jobs whose cancelled tasks still use their workers.
                 let any = client.call(page).await?;

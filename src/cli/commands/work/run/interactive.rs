@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use grey_api::{Client, RetriesRequest, TaskRequest, TaskStatus, calls};
 use grey_client::connection::stop_signals::StopSignals;
-use grey_client::error::{Error, USAGE};
+use grey_client::error::Error;
 use grey_client::waiting::task::{OnSignal, wait};
 use grey_client::{NoticeKind, Reporter, units};
 use grey_terminal::{ARGUMENT, LINGER_VARIABLE};
@@ -74,15 +74,7 @@ pub async fn follow_terminal(
     let (mut keyboard, mut attempt) = (Keyboard::default(), None);
     loop {
         let connected = tokio::select! {
-            status = wait(client, task, stops, on_signal, output) => {
-                let status = status?;
-                let result = status.as_ref().and_then(TaskStatus::last_result);
-                // Its binary does not know the argument.
-                if result.is_some_and(|result| result.exit_code == USAGE && result.entered != Some(true)) {
-                    output.notify(NoticeKind::Failure, "the worker has an earlier version of Grey, which has no terminals; upgrade it");
-                }
-                return Ok(status);
-            }
+            status = wait(client, task, stops, on_signal, output) => return status,
             connected = RemoteTerminal::connect(client, task) => connected,
         };
         let (terminal, status) = match connected {

@@ -76,8 +76,8 @@ async fn first_of_job(client: &Client, job: &JobStatus, most: usize) -> Result<V
 /// without an answer.
 fn warn(job: &str, found: Result<Vec<Contradiction>, Error>, output: &Output) -> bool {
     let found = found.unwrap_or_else(|error| {
-        // Earlier servers lack the request, and an expired job has an error of its own.
-        if !matches!(error.code, Some("not_found" | "not_retained")) {
+        // An expired job has an error of its own.
+        if error.code != Some(grey_api::ErrorCode::NotRetained.name()) {
             output.notify(
                 NoticeKind::WeakEvidence,
                 &format!("warning: contradictions were not looked up: {}", harmless(&error.message)),

@@ -32,7 +32,7 @@ const CONCURRENT_TASKS: usize = 8;
 pub struct Pipeline<'a> {
     pub name: &'a str,
     pub task_file: Option<&'a Path>,
-    /// Whether the job is no rerun of only some tasks, if that is known. Earlier servers mark no rerun.
+    /// Whether the job is no rerun of only some tasks, if that is known. A stored job may lack the mark of a rerun.
     pub has_all_tasks: Option<bool>,
     /// Whether local files are read although their stamps are known.
     pub rehashes: bool,

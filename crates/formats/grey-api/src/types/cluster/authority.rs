@@ -37,7 +37,7 @@ pub struct IssuingKeyAsked {
     /// The root's certificate, PEM.
     pub root_certificate: String,
     /// A request to certify the P-256 key of the same issuing key, PEM. It issues certificates for clients without
-    /// Ed25519, such as browsers. Servers of earlier versions send none.
+    /// Ed25519, such as browsers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub p256_request: Option<String>,
 }

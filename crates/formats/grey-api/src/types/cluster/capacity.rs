@@ -19,23 +19,23 @@ pub struct Capacity {
     pub user: Option<MappedUser>,
     /// Whether its tasks may have the network of their worker.
     pub host_network: bool,
-    /// Whether its tasks may have `api_access`.
+    /// Whether its tasks may have `api_access`; always true.
     #[serde(default)]
     pub api_access: bool,
-    /// Whether its tasks may have `at_most_once`.
+    /// Whether its tasks may have `at_most_once`; always true.
     #[serde(default)]
     pub at_most_once: bool,
     /// Whether the caller may change only its own jobs in this tenant.
     #[serde(default)]
     pub enforces_ownership: bool,
-    /// The lowest isolation level at which its tasks run. Grey 0.3.0 does not state it.
+    /// The lowest isolation level at which its tasks run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sandbox: Option<String>,
     /// Whether no further worker can join, as in a local cluster.
     pub fixed: bool,
     /// Its workers. Those that differ only in their names are listed together.
     pub workers: Vec<EqualWorkers>,
-    /// Whether tasks can have all `constraints`. Until an upgrade from Grey 0.3.0, only `labels`, `tier` and `sandbox` work.
+    /// Whether tasks can have all `constraints`; always true.
     #[serde(default)]
     pub placement: bool,
     /// The partitions, sorted by name, including those that only the label `partition` of its workers names.

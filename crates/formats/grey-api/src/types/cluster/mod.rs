@@ -128,8 +128,8 @@ pub struct ClusterStatus {
     /// This server's name; absent in a local cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
-    /// The leader's number; null when this server knows no leader. Older servers send 0 instead.
-    #[serde(default, deserialize_with = "known_leader")]
+    /// The leader's number; null when this server knows no leader.
+    #[serde(default)]
     pub leader: Option<u64>,
     /// The term.
     pub term: u64,
@@ -204,7 +204,7 @@ pub struct ClusterStatus {
     /// Automatic backups; absent when none are configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
-    /// Where files are stored, and who stores the most. Older servers do not send it.
+    /// Where files are stored, and who stores the most.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageStatus>,
     /// The key of the tenants' secrets; absent while there are no secrets.
@@ -239,7 +239,7 @@ pub struct ClusterStatus {
     /// The reason why this server refuses new work; absent when it accepts work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusing: Option<String>,
-    /// The health conditions that hold. Older servers do not send it.
+    /// The health conditions that hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthStatus>,
     /// Retention of finished jobs, and its disk usage.
@@ -250,33 +250,4 @@ pub struct ClusterStatus {
     pub data_dir: String,
     /// Id of this node's process.
     pub process_id: u32,
-}
-
-/// Reads the leader's number. Older servers send 0 when they know no leader.
-fn known_leader<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    Ok(Option::<u64>::deserialize(deserializer)?.filter(|leader| *leader != 0))
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-    use super::*;
-
-    #[test]
-    fn unknown_leader_encodes_as_null_and_decodes_from_null_or_0() {
-        #[derive(Serialize, Deserialize)]
-        struct Status {
-            #[serde(default, deserialize_with = "known_leader")]
-            leader: Option<u64>,
-        }
-        for (text, leader) in [
-            (r#"{"leader":2}"#, Some(2)),
-            (r#"{"leader":null}"#, None),
-            (r#"{"leader":0}"#, None),
-            ("{}", None),
-        ] {
-            assert_eq!(serde_json::from_str::<Status>(text).unwrap().leader, leader, "{text}");
-        }
-        assert_eq!(serde_json::to_string(&Status { leader: None }).unwrap(), r#"{"leader":null}"#);
-    }
 }

@@ -27,7 +27,7 @@ pub struct ReplicationStatus {
     /// Whether its disk is too full for new work.
     #[serde(default)]
     pub disk_full: bool,
-    /// Its copies of the stored files. Absent if it does not answer or runs an earlier version, and with a bucket.
+    /// Its copies of the stored files. Absent if it does not answer, and with a bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<CopyStatus>,
 }

@@ -162,8 +162,7 @@ pub struct TaskRequest {
     /// parent directories are created before the task starts. A path that the task does not create is not an error.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub output_paths: Vec<String>,
-    /// Whether a task that is cancelled while it runs keeps the output files that it has written so far. This is
-    /// ignored until both the cluster and the worker are upgraded from 0.3.0.
+    /// Whether a task that is cancelled while it runs keeps the output files that it has written so far.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keep_on_cancel: bool,
     /// Whether files of `optional_outputs` that cannot be kept are dropped with a note, instead of failing the task. It
@@ -290,11 +289,11 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enter: Option<bool>,
     /// Whether its standard input is a socket over which it receives connections from clients. Its proof says so, and
-    /// it is never cached. This is ignored until both the cluster and the worker are upgraded from 0.3.0.
+    /// it is never cached.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub channel: bool,
     /// Lets each attempt list, submit and cancel jobs of its tenant in the name of its submitter. Grey's clients find
-    /// the connection by themselves. The task never uses the cache. Workers of 0.3.0 ignore this field.
+    /// the connection by themselves. The task never uses the cache.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub api_access: bool,
     /// Requirements on the worker.
@@ -344,8 +343,8 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after_any: Vec<String>,
     /// `on` takes an earlier result with the same key while all that it read is unchanged, unless the task has secrets,
-    /// mounts or a granted network. `strict` also refuses results of Grey 0.3.0, which did not watch reads. `always` needs
-    /// only the same key. `refresh` runs the task, and its result replaces an earlier one.
+    /// mounts or a granted network. `strict` means the same. `always` needs only the same key. `refresh` runs the task,
+    /// and its result replaces an earlier one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<CachePolicy>)]
     pub cache: Option<String>,
@@ -548,7 +547,8 @@ pub struct JobStatus {
     /// The submitter: the name of a token, or `owner` for jobs that came over the node's own socket.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub submitter: String,
-    /// The id of the person who owns it. `GET /v1/identity` lists the ids of the caller. Older servers do not send it.
+    /// The id of the person who owns it. `GET /v1/identity` lists the ids of the caller. Servers of 0.5.0 do not
+    /// send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<String>,
     /// The Unix user of its tasks, if its submitter is mapped to one.
@@ -556,7 +556,7 @@ pub struct JobStatus {
     pub user: Option<MappedUser>,
     /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// Its state. Older servers do not send it.
+    /// Its state.
     #[serde(default)]
     #[schema(value_type = JobState)]
     pub state: String,
