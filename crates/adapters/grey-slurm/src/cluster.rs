@@ -7,8 +7,6 @@ use tokio::runtime::Runtime;
 
 use crate::error::{Result, SlurmError};
 
-/// The label of workers that names their partition.
-pub(crate) const PARTITION_LABEL: &str = "partition";
 /// The partition of all workers, which stands in while the operator has chosen no default one.
 pub(crate) const DEFAULT_PARTITION: &str = "all";
 
@@ -84,15 +82,6 @@ pub(crate) fn implicit_partition() -> PartitionTerms {
 
 pub(crate) fn with_partitions(mut capacity: Capacity) -> Capacity {
     let (partitions, all) = (&mut capacity.partitions, DEFAULT_PARTITION.to_owned());
-    // A server of 0.3.0 lists only the labels.
-    for workers in capacity.workers.iter_mut().filter(|_| !capacity.placement) {
-        workers.partitions = workers.labels.get(PARTITION_LABEL).cloned().into_iter().collect();
-        for name in workers.partitions.clone() {
-            if partitions.iter().all(|terms| terms.name != name) {
-                partitions.push(PartitionTerms { name, ..PartitionTerms::default() });
-            }
-        }
-    }
     if partitions.iter().all(|terms| !terms.default) {
         match partitions.iter_mut().find(|terms| terms.name == all) {
             Some(terms) => terms.default = true,

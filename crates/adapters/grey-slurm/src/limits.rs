@@ -71,13 +71,9 @@ impl Limits {
         })
     }
 
+    /// Whether the user has evidently chosen a limit, and must be told if it does not hold.
     fn is_relied_on(&self, (name, value): &(String, Option<u64>)) -> bool {
         self.are_demanded || (name == "STACK" && *value != Some(USUAL_STACK_BYTES))
-    }
-
-    /// Whether the user has evidently chosen one of them, and must be told if it does not hold.
-    pub(crate) fn are_relied_on(&self) -> bool {
-        self.soft.iter().any(|limit| self.is_relied_on(limit))
     }
 
     /// A command for a program under these limits. It passes through this binary, because the runner must keep its own

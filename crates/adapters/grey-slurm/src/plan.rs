@@ -27,7 +27,7 @@ pub(crate) const KILL_WAIT_SECONDS: u64 = 30;
 /// The variables that tell a gang its network interface, each with the text before that name.
 pub(crate) const INTERFACE_VARIABLES: [(&str, &str); 2] =
     [("GLOO_SOCKET_IFNAME", ""), ("NCCL_SOCKET_IFNAME", "=")];
-/// The runner of 0.3.0 skips fields that it does not know. With this before a plan, it fails and quotes these words.
+/// The text before the plan in the commands of parallel jobs that 0.4.0 and 0.5.0 have submitted.
 const GUARD: &str = "\"this job needs a worker that is newer than Grey 0.3.0\"";
 
 /// The work of a job.
@@ -91,10 +91,9 @@ pub(crate) struct JobPlan {
 }
 
 impl JobPlan {
-    /// The command of the job's tasks. A runner of 0.3.0 refuses a guarded one.
-    pub(crate) fn command(&self, is_guarded: bool) -> Vec<String> {
+    /// The command of the job's tasks.
+    pub(crate) fn command(&self) -> Vec<String> {
         let plan = serde_json::to_string(self).unwrap_or_default();
-        let plan = if is_guarded { format!("{GUARD}{plan}") } else { plan };
         vec![TaskRequest::OWN_BINARY.to_owned(), RUNNER_ARGUMENT.to_owned(), plan]
     }
 
@@ -194,14 +193,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plan_of_the_last_release_is_read_and_its_runner_refuses_a_guarded_one() {
+    fn stored_plan_is_read_without_later_fields_and_behind_its_guard() {
         let released = r#"{"program":{"wrap":"true"},"workdir":"/a","array":null,"minutes":0,"warning":null,
             "shape":{"nodes":2,"tasks":3,"cpus_per_task":1,"cpus":2,"memory_mib":null,"gpus":0},"appends":false,
             "streams":{"input":null,"output":"log","error":null},"umask":18,"comment":null,"dependency":null}"#;
         let plan = JobPlan::read(released).unwrap();
         assert_eq!((plan.cpus_on(1), plan.logs_in), (2, false));
-        let as_released = |is_guarded| serde_json::from_str::<JobPlan>(&plan.command(is_guarded)[2]);
-        assert!(as_released(false).is_ok() && JobPlan::of_command(&plan.command(true)).is_some());
-        assert!(as_released(true).unwrap_err().to_string().contains("needs a worker that is newer"));
+        let guarded = format!(r#""this job needs a worker that is newer than Grey 0.3.0"{released}"#);
+        assert_eq!(JobPlan::read(&guarded).unwrap().command(), plan.command());
     }
 }

@@ -3,17 +3,10 @@
 use std::collections::BTreeSet;
 
 use grey_sbatch::Gpus;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 /// The most tasks of a step on a node whose CPUs they share: Slurm's `MaxTasksPerNode`.
 const MAX_OVERCOMMITTED_TASKS: u32 = 512;
-
-/// Reads the last field of a message, which version 0.3.0 does not send.
-pub(super) fn or_default<'a, T: Deserialize<'a> + Default, D: Deserializer<'a>>(
-    rest: D,
-) -> Result<T, D::Error> {
-    Ok(T::deserialize(rest).unwrap_or_default())
-}
 
 /// The needs of a step.
 #[derive(Clone, Serialize, Deserialize)]
@@ -29,7 +22,6 @@ pub(super) struct StepSize {
     pub(super) candidates: Vec<usize>,
     /// Whether it shares its room with other steps.
     pub(super) overlaps: bool,
-    #[serde(deserialize_with = "or_default")]
     pub(super) wishes: Wishes,
 }
 
@@ -148,15 +140,6 @@ impl Allocation {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn size_from_an_earlier_version_has_no_wishes() {
-        let size: StepSize = postcard::from_bytes(&[3, 1, 0, 0, 2, 0, 1, 1]).unwrap();
-        assert_eq!(
-            (size.tasks, size.candidates, size.overlaps, size.wishes.plane),
-            (3, vec![0, 1], true, None)
-        );
-    }
 
     #[test]
     fn steps_get_blocks_of_tasks_and_their_own_cards_until_the_job_is_full() {

@@ -9,7 +9,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-use super::allocation::{Slot, StepSize, or_default};
+use super::allocation::{Slot, StepSize};
 use crate::error::{self, Result, SlurmError, refuse};
 use crate::limits::Limits;
 use crate::plan::Streams;
@@ -68,11 +68,10 @@ pub(super) struct Launch {
     pub(super) files: Streams,
     /// Positions among the GPUs of the node; `None` for all.
     pub(super) cards: Option<Vec<u32>>,
-    #[serde(deserialize_with = "or_default")]
     pub(super) services: Services,
 }
 
-/// The parts of a launch that a runner of version 0.3.0 overlooks.
+/// The help that a task gets from its runner.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Services {
     /// Its rank, if it gets PMI.
@@ -102,7 +101,7 @@ pub(super) enum Message {
     Requeue,
     Done,
     /// The reason, and whether it is that a step is larger than the job.
-    Refused(String, #[serde(deserialize_with = "or_default")] bool),
+    Refused(String, bool),
     /// Replaces `Done` as the answer to a launch that has PMI or a terminal.
     Serving,
     /// Bytes that a task has sent to PMI.

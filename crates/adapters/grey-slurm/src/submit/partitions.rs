@@ -23,10 +23,6 @@ pub(super) fn allowed(options: &JobOptions, capacity: &Capacity) -> Result<Vec<P
     for name in values::list(options.text("partition").unwrap_or_default()) {
         named.push(match capacity.partition(Some(name)) {
             Some(terms) => terms.clone(),
-            // A cluster of 0.3.0 knows a partition only while it has workers.
-            None if !capacity.placement => {
-                PartitionTerms { name: name.to_owned(), ..PartitionTerms::default() }
-            }
             None => {
                 let known: Vec<&str> = capacity.partitions.iter().map(|terms| terms.name.as_str()).collect();
                 return refuse(format!(

@@ -9,7 +9,7 @@ use grey_sbatch::values::host_list;
 use grey_sbatch::{Gpus, JobOptions, Shape};
 
 use super::partitions;
-use crate::cluster::{PARTITION_LABEL, implicit_partition};
+use crate::cluster::implicit_partition;
 use crate::error::{Result, refuse};
 
 const UNAVAILABLE: &str = "Batch job submission failed: Requested node configuration is not available";
@@ -22,15 +22,12 @@ pub(super) struct Placement {
     pub(super) cpu_millicores: u64,
     pub(super) partition: PartitionTerms,
     pub(super) constraints: ConstraintsRequest,
-    /// Whether a runner of 0.3.0 must refuse the job.
-    pub(super) is_guarded: bool,
     /// The ways in which the job differs from one of Slurm.
     pub(super) notes: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
 
 /// The workers of 1 partition that a job may use.
-#[derive(Clone)]
 struct Pool<'a> {
     options: &'a JobOptions,
     partition: &'a PartitionTerms,
@@ -50,11 +47,6 @@ enum Room {
     Known,
     /// The nodes fit a worker, and may share it.
     Shared,
-}
-
-/// Workers of 0.3.0 do not state their architecture.
-fn is_old(workers: &EqualWorkers) -> bool {
-    workers.architecture.is_none()
 }
 
 fn gpus(workers: &EqualWorkers) -> u32 {
@@ -131,17 +123,14 @@ impl<'a> Pool<'a> {
         }
     }
 
-    fn constraints(&self, capacity: &Capacity, nodes: u32) -> ConstraintsRequest {
+    fn constraints(&self, nodes: u32) -> ConstraintsRequest {
         let mut constraints = ConstraintsRequest::default();
         match self.features {
             [only] => constraints.labels.clone_from(only),
             several => constraints.any_labels = several.to_vec(),
         }
-        let partition = (*self.partition != implicit_partition()).then(|| self.partition.name.clone());
-        if capacity.placement {
-            constraints.partition = partition;
-        } else {
-            constraints.labels.extend(partition.map(|name| (PARTITION_LABEL.to_owned(), name)));
+        if *self.partition != implicit_partition() {
+            constraints.partition = Some(self.partition.name.clone());
         }
         let named = self.named.iter().map(|name| (*name).clone()).collect();
         if self.named.len() < nodes as usize {
@@ -155,7 +144,6 @@ impl<'a> Pool<'a> {
 
     fn placement(
         &self,
-        capacity: &Capacity,
         shape: Shape,
         model: Option<&EqualWorkers>,
         shares: bool,
@@ -166,14 +154,13 @@ impl<'a> Pool<'a> {
             least_cpus: options.least_cpus(shape.gpus),
             cpu_millicores: u64::from(shape.cpus) * 1_000,
             partition: self.partition.clone(),
-            constraints: self.constraints(capacity, shape.nodes),
-            is_guarded: false,
+            constraints: self.constraints(shape.nodes),
             notes: Vec::new(),
             warnings: Vec::new(),
         };
         if let Some(workers) = model {
             placed.take_all_of(workers, options);
-            placed.constraints.whole_worker = capacity.placement && options.has("exclusive");
+            placed.constraints.whole_worker = options.has("exclusive");
         }
         if let Some((least, _)) = options.nodes.filter(|(least, _)| *least > shape.nodes) {
             placed.warnings.push(format!(
@@ -182,7 +169,7 @@ impl<'a> Pool<'a> {
             ));
         }
         if shape.nodes > 1 {
-            placed.constraints.distinct_workers = capacity.placement && !shares;
+            placed.constraints.distinct_workers = !shares;
             if !placed.constraints.distinct_workers && model.is_none() {
                 placed.notes.push(format!("the {} nodes of the job may share a worker", shape.nodes));
             }
@@ -271,11 +258,6 @@ fn check(options: &JobOptions, capacity: &Capacity, least: &Shape) -> Result<()>
         ));
     }
     let mut unknown: BTreeSet<&String> = options.named.iter().chain(&options.excluded).collect();
-    if !capacity.placement && (!unknown.is_empty() || options.features.alternatives.len() > 1) {
-        return refuse(
-            "--nodelist, --exclude and alternatives in --constraint need a cluster newer than Grey 0.3.0",
-        );
-    }
     for name in capacity.workers.iter().flat_map(|workers| &workers.names) {
         unknown.remove(name);
     }
@@ -289,72 +271,48 @@ fn check(options: &JobOptions, capacity: &Capacity, least: &Shape) -> Result<()>
 }
 
 /// The placement in the first pool that has room now, or else in the first that ever has.
-fn best(pools: &[Pool], capacity: &Capacity) -> Option<Placement> {
+fn best(pools: &[Pool]) -> Option<Placement> {
     [Room::Free, Room::Present, Room::Shared].into_iter().find_map(|room| {
         pools.iter().find_map(|pool| {
             let (shape, model) = pool.fit(room)?;
-            Some(pool.placement(capacity, shape, model, room == Room::Shared && pool.may_share))
+            Some(pool.placement(shape, model, room == Room::Shared && pool.may_share))
         })
     })
 }
 
-/// Places a job. One that `is_modern` needs something that the runner of 0.3.0 lacks, and so does any of several tasks.
-pub(super) fn place(options: &JobOptions, capacity: &Capacity, is_modern: bool) -> Result<Placement> {
-    let (partitions, least) = (partitions::allowed(options, capacity)?, Shape::of(options, |_| true));
+pub(super) fn place(options: &JobOptions, capacity: &Capacity) -> Result<Placement> {
+    let partitions = partitions::allowed(options, capacity)?;
+    let least = Shape::of(options, |_| true);
     check(options, capacity, &least)?;
-    let (named, excluded) = (BTreeSet::from_iter(&options.named), BTreeSet::from_iter(&options.excluded));
+    let named = BTreeSet::from_iter(&options.named);
+    let excluded = BTreeSet::from_iter(&options.excluded);
     let is_whole = options.has("exclusive") || least.memory_mib == Some(0);
     let all = options.features.alternatives.as_slice();
     let choices =
         if options.features.must_match && all.len() > 1 { all.chunks(1).collect() } else { vec![all] };
     let mut pools = Vec::new();
     for partition in &partitions {
-        let may_share = !is_whole && (capacity.fixed || partition.shared_nodes || !capacity.placement);
+        let may_share = !is_whole && (capacity.fixed || partition.shared_nodes);
         for features in &choices {
             let mut pool = Pool { options, partition, features, named: &named, kinds: Vec::new(), may_share };
-            capacity.workers.iter().for_each(|workers| pool.add(workers, &excluded));
+            for workers in &capacity.workers {
+pool.add(workers, &excluded);
+}
             pools.push(pool);
         }
     }
-    let is_modern =
-        is_modern || least.tasks > 1 || least.cpus > least.cpus_per_task || options.has("exclusive");
-    let kinds = pools.iter().flat_map(|pool| &pool.kinds);
-    let old: BTreeSet<&String> = kinds.filter(|kind| is_old(kind.0)).flat_map(|kind| &kind.0.names).collect();
-    if is_modern && capacity.placement && !old.is_empty() {
-        let mut upgraded = pools.clone();
-        upgraded.iter_mut().for_each(|pool| pool.kinds.retain(|kind| !is_old(kind.0)));
-        if let Some(mut placed) = best(&upgraded, capacity) {
-            placed.constraints.workers.retain(|name| !old.contains(name));
-            placed.constraints.avoid_workers.extend(old.into_iter().cloned());
-            return Ok(Placement { is_guarded: true, ..placed });
-        }
-    }
-    let mut placed = match (best(&pools, capacity), pools.first()) {
-        (Some(placed), _) => placed,
+    match (best(&pools), pools.first()) {
+        (Some(placed), _) => Ok(placed),
         // An autoscaler may start workers, but of unknown sizes and names.
         (None, Some(pool)) if !capacity.fixed && !is_whole && named.is_empty() => {
             let shape =
                 Shape::of(options, |shape| pool.holds(&Shape { nodes: 1, ..*shape }, Room::Known, |_| true));
-            let mut placed = pool.placement(capacity, shape, None, pool.may_share);
+            let mut placed = pool.placement(shape, None, pool.may_share);
             placed.warnings.push(format!("the job waits for a new worker: {}", pool.lack(&shape)));
-            placed
+            Ok(placed)
         }
-        (None, pool) => {
-            return refuse(format!(
-                "{UNAVAILABLE}: {}",
-                pool.map(|pool| pool.lack(&least)).unwrap_or_default()
-            ));
-        }
-    };
-    placed.is_guarded = is_modern && capacity.placement && old.is_empty();
-    if is_modern && !placed.is_guarded {
-        placed.warnings.push(
-            "the job may run on Grey 0.3.0, which passes on no limits and no login environment, and under which MPI \
-             programs can get too few ranks; ask the operator to finish the upgrade"
-                .to_owned(),
-        );
+        (None, pool) => refuse(format!("{UNAVAILABLE}: {}", pool.map(|pool| pool.lack(&least)).unwrap_or_default())),
     }
-    Ok(placed)
 }
 
 #[cfg(test)]
@@ -364,24 +322,20 @@ mod tests {
     use super::*;
     use crate::cluster::with_partitions;
 
-    /// Places a job on the large worker `big`, on `n1` and `n2`, and on `old` of 0.3.0.
+    /// Places a job on the large worker `big`, and on `n1` and `n2`.
     fn placed(line: &str) -> Result<Placement> {
-        let kind = |names: &[&str], cpus: u64, architecture: Option<&str>| {
+        let kind = |names: &[&str], cpus: u64| {
             json!({
                 "names": names, "present": true, "open": true, "cpu_millicores": cpus * 1_000, "held_cpu_millicores": 0,
-                "memory_bytes": cpus << 30, "devices": {}, "labels": { names[0]: "true" }, "architecture": architecture,
+                "memory_bytes": cpus << 30, "devices": {}, "labels": { names[0]: "true" },
             })
         };
-        let workers = [
-            kind(&["big"], 16, Some("x86_64")),
-            kind(&["n1", "n2"], 4, Some("x86_64")),
-            kind(&["old"], 2, None),
-        ];
+        let workers = [kind(&["big"], 16), kind(&["n1", "n2"], 4)];
         let capacity = json!({ "tenant": "a", "host_network": true, "fixed": false, "placement": true, "workers": workers });
         let mut options = JobOptions::default();
         let (_, parsed) = grey_sbatch::directives(&format!("#SBATCH {line}")).next().unwrap();
         parsed.options.iter().for_each(|given| options.apply(given).unwrap());
-        place(&options, &with_partitions(serde_json::from_value(capacity).unwrap()), false)
+        place(&options, &with_partitions(serde_json::from_value(capacity).unwrap()))
     }
 
     #[test]
@@ -393,17 +347,5 @@ mod tests {
         );
         assert_eq!(placed("-N3 --mem=0").unwrap().shape.memory_mib, Some(4_096));
         assert!(placed("-N2 -C [big|n1]").unwrap().constraints.labels.contains_key("n1"));
-    }
-
-    #[test]
-    fn parallel_job_avoids_workers_of_an_earlier_release_or_warns_of_them() {
-        let outcome = |line| {
-            let placed = placed(line).unwrap();
-            (placed.constraints.avoid_workers == ["old"], placed.is_guarded, placed.warnings.len())
-        };
-        assert_eq!(
-            ["-c2", "-N3", "-N4"].map(outcome),
-            [(false, false, 0), (true, true, 0), (false, false, 1)]
-        );
     }
 }

@@ -54,7 +54,7 @@ fn umask() -> u16 {
     u16::try_from(u64::from(mask.bits())).unwrap_or(0o22)
 }
 
-fn task(options: &JobOptions, plan: &JobPlan, placement: &Placement, capacity: &Capacity) -> TaskRequest {
+fn task(options: &JobOptions, plan: &JobPlan, placement: &Placement) -> TaskRequest {
     let (shape, may_requeue) = (plan.shape, options.may_requeue.unwrap_or(true));
     // The limit of a partition need not be whole minutes.
     let most_ms = placement.partition.max_timeout_ms.unwrap_or(limits::TIMEOUT_MS);
@@ -65,7 +65,7 @@ fn task(options: &JobOptions, plan: &JobPlan, placement: &Placement, capacity: &
         _ => limit_seconds.saturating_sub(EARLY_WARNING_SECONDS).max(1),
     });
     TaskRequest {
-        command: plan.command(placement.is_guarded),
+        command: plan.command(),
         channel: matches!(plan.program, Program::Terminal(_)),
         workdir: Some(plan.workdir.clone()),
         cpu_millicores: Some(placement.cpu_millicores),
@@ -81,7 +81,7 @@ fn task(options: &JobOptions, plan: &JobPlan, placement: &Placement, capacity: &
         warn_before_ms: before_seconds.map(|seconds| seconds * 1_000),
         stop_grace_ms: Some(KILL_WAIT_SECONDS * 1_000),
         requeue: may_requeue,
-        at_most_once: !may_requeue && capacity.at_most_once,
+        at_most_once: !may_requeue,
         retries: (!may_requeue).then_some(RetriesRequest { failure: 0, infrastructure: 0 }),
         ..TaskRequest::default()
     }
@@ -182,10 +182,9 @@ impl Submission {
             );
         }
         let alias = account.map(str::to_ascii_lowercase).filter(|alias| *alias != capacity.tenant);
-        let (logs_in, soft_limits) =
-            (program.is_batch() && environment::logs_in(options), Limits::of(options)?);
-        let is_new_kind = !program.is_batch() && !matches!(program, Program::Srun(_));
-        let mut placement = place(options, &capacity, is_new_kind || logs_in || soft_limits.are_relied_on())?;
+        let logs_in = program.is_batch() && environment::logs_in(options);
+        let soft_limits = Limits::of(options)?;
+        let mut placement = place(options, &capacity)?;
         let current = std::env::current_dir().map_err(io("find", "the current directory"))?;
         let text = |name| options.text(name).map(str::to_owned);
         let plan = JobPlan {
@@ -212,7 +211,7 @@ impl Submission {
         };
         let name = options.text("job-name").unwrap_or(name);
         let user = capacity.user.as_ref().map_or_else(user_name, |user| user.name.clone());
-        let mut task = task(options, &plan, &placement, &capacity);
+        let mut task = task(options, &plan, &placement);
         let variables = [
             ("JOB_NAME", name.to_owned()),
             ("JOB_USER", user.clone()),
@@ -231,7 +230,7 @@ impl Submission {
             plan.is_batch(),
         );
         task.env.extend(logs_in.then(|| ("SLURM_GET_USER_ENV".to_owned(), "1".to_owned())));
-        task.api_access = capacity.api_access;
+        task.api_access = true;
         if task.gang.is_some() {
             task.secret_env.insert(KEY_VARIABLE.to_owned(), random_key()?);
         }

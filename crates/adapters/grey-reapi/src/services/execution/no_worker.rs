@@ -47,8 +47,7 @@ impl WorkerWait {
         };
         if self.named_timeout.is_none() && waited < EMPTY_CLUSTER_TIMEOUT {
             let capacity = caller.call(calls::get_capacity().tenant(caller.tenant())).await?;
-            // Before an upgrade, the leader may not name pools.
-            if capacity.workers.is_empty() || !capacity.placement {
+            if capacity.workers.is_empty() {
                 return Ok(None);
             }
         }

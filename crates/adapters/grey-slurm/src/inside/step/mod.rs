@@ -99,12 +99,11 @@ impl Step<'_> {
         let keys =
             terminal.as_ref().map(UnixStream::try_clone).transpose().map_err(io("open", "a socket"))?;
         let (mut inputs, width) = (Vec::new(), launches.len().saturating_sub(1).to_string().len());
-        let (has_lines, mut earlier) =
-            (launches.len() > 1 && !self.options.has("unbuffered"), BTreeSet::new());
+        let has_lines = launches.len() > 1 && !self.options.has("unbuffered");
         for (rank, (slot, launch)) in layout.slots.iter().zip(launches).enumerate() {
             let (name, terminal) = (self.roster.name(slot.node), terminal.take());
-            let (reads_here, has_pmi) = (launch.files.input.is_none(), launch.services.rank.is_some());
-            let (answer, Channel { outgoing, incoming }) =
+            let reads_here = launch.files.input.is_none();
+            let (_, Channel { outgoing, incoming }) =
                 match self.roster.ask(slot.node, &Message::Launch(launch)) {
                     Err(SlurmError::Refused(reason)) => {
                         note(&format!("srun: error: {name}: task {rank}: {reason}"));
@@ -112,17 +111,6 @@ impl Step<'_> {
                     }
                     answer => answer?,
                 };
-            match answer {
-                Message::Done if terminal.is_some() => {
-                    return refuse(format!("--pty needs a newer Grey on {name}"));
-                }
-                Message::Done if has_pmi && earlier.insert(name) => {
-                    note(&format!(
-                        "srun: warning: Grey on {name} is too old for PMI; start MPI programs with mpirun"
-                    ));
-                }
-                _ => {}
-            }
             inputs.extend(reads_here.then_some(outgoing));
             let label = self.options.has("label").then(|| format!("{rank:>width$}: "));
             let (prefix, events) =
