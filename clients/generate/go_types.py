@@ -49,8 +49,6 @@ TYPES = {
     "TaskStatus.running_ms": "uint64",
 }
 ALWAYS_SENT = {"Retries.failure"}
-# With a slice, programs could not compare these types by `==`.
-LEFT_OUT = {"JobCreated.notes", "Verification.results"}
 # The released order of fields, so that the same request has the same bytes. Other members follow: the required ones,
 # and then the rest by name.
 ORDERS = {
@@ -157,7 +155,7 @@ class Structs:
             place = f"{name}.{member}"
             if has_content and member == "digest":
                 fields += "\t// Its SHA-256 and its length.\n\tContent\n"
-            if place in LEFT_OUT or (has_content and member in CONTENT):
+            if has_content and member in CONTENT:
                 continue
             is_optional = member not in required
             kind = TYPES.get(place) or self.go_type(members[member], is_optional=is_optional)

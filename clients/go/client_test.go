@@ -308,9 +308,13 @@ func TestLocalDirectoryFollowsTheEnvironment(t *testing.T) {
 }
 
 func TestTaskHasItsVerification(t *testing.T) {
-	_, client := serve(t, answering(`{"id":"t1","verification":{"verdict":"inconclusive","reason":"no worker"}}`))
+	verification := `{"verdict":"inconclusive","reason":"no worker","results":[{}]}`
+	_, client := serve(t, answering(`{"id":"t1","verification":`+verification+`}`))
 	task, err := client.Task(within(t), "t1")
-	if err != nil || *task.Verification != (Verification{Verdict: "inconclusive", Reason: "no worker"}) {
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := task.Verification; got.Verdict != "inconclusive" || got.Reason != "no worker" || len(got.Results) != 1 {
 		t.Error(task, err)
 	}
 }

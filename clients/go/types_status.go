@@ -12,6 +12,8 @@ type JobCreated struct {
 	Tasks uint32 `json:"tasks"`
 	// Whether an earlier submission under the same idempotency key made it.
 	Duplicate bool `json:"duplicate"`
+	// The ways in which it may differ from what its user expects, such as a task that cannot run yet.
+	Notes []string `json:"notes"`
 }
 
 // JobPage is a page of jobs, newest first.
@@ -676,6 +678,8 @@ type Verification struct {
 	Task string `json:"task"`
 	// Number of re-executions.
 	Workers uint32 `json:"workers"`
+	// The results so far. The first one is the task's own.
+	Results []VerifiedResult `json:"results"`
 	// The job with the re-executions, once it has started.
 	Job string `json:"job"`
 	// Identity of the worker against which all other owners agree.
@@ -796,6 +800,26 @@ type ResultNote struct {
 	Kind NoteKind `json:"kind"`
 	// The fact for users.
 	Text string `json:"text"`
+}
+
+// VerifiedResult is a compared result. `grey task proof` writes the proof of its attempt.
+type VerifiedResult struct {
+	// The task that had the result: the verified one, or a re-execution.
+	Task string `json:"task"`
+	// Number of the attempt.
+	Attempt uint32 `json:"attempt"`
+	// Identity of the worker's node.
+	Worker string `json:"worker"`
+	// The outcome.
+	Outcome string `json:"outcome"`
+	// Exit code, as a shell shows it.
+	ExitCode uint32 `json:"exit_code"`
+	// The hash in the signed statement of the attempt.
+	ResultHash string `json:"result_hash"`
+	// The name of that node, while it belongs to the cluster.
+	Node string `json:"node"`
+	// The owner of the worker, if its join token names one.
+	Owner string `json:"owner"`
 }
 
 // RetentionTimes describes retention times in milliseconds, after a job finishes. A request changes the given

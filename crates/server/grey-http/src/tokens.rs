@@ -23,12 +23,8 @@ use grey_trust::ApiToken;
 use super::reply::{Refusal, json, parse, whole};
 
 pub(crate) fn status(membership: &MembershipView, row: &TokenRow, wall_ms: u64) -> TokenStatus {
-    // A client of an earlier version cannot read a list in which one token has a role that it does not know.
-    let (role, exact_role) = match role_of(row.role) {
-        Role::AuditReader => (Role::Auditor, Some(Role::AuditReader.name().to_owned())),
-        Role::CacheReader => (Role::Viewer, Some(Role::CacheReader.name().to_owned())),
-        known => (known, None),
-    };
+    let role = role_of(row.role);
+    let exact_role = matches!(role, Role::AuditReader | Role::CacheReader).then(|| role.name().to_owned());
     TokenStatus {
         id: row.id.to_string(),
         name: row.name.clone(),
@@ -372,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_clients_can_read_every_role_of_a_token() {
+    fn status_has_the_true_role_of_every_token() {
         for role in TokenRole::ALL {
             let row = TokenRow {
                 id: Digest([0; 32]),
@@ -385,9 +381,7 @@ mod tests {
             };
             let status = status(&membership(), &row, 0);
             assert_eq!(status.role_name(), role.name());
-            // The roles of revision 4d711f0.
-            let known = [Role::Viewer, Role::Submitter, Role::TenantAdmin, Role::Operator, Role::Auditor];
-            assert!(known.contains(&status.role), "{role:?}");
+            assert_eq!(status.role.name(), role.name());
         }
     }
 

@@ -268,9 +268,9 @@ pub struct TokenStatus {
     pub id: String,
     /// A name for people.
     pub name: String,
-    /// The token's role. If `exact_role` is present, this is a stand-in for older clients: `auditor` or `viewer`.
+    /// The token's role.
     pub role: Role,
-    /// The token's role, if some clients do not know it, such as `audit-reader`.
+    /// A copy of `role`, if that is `audit-reader` or `cache-reader`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exact_role: Option<String>,
     /// The tenant, for a role within a tenant.
@@ -290,7 +290,7 @@ pub struct TokenStatus {
 }
 
 impl TokenStatus {
-    /// The name of the token's role.
+    /// The name of the token's role. Servers of 0.5.0 state some roles only in `exact_role`.
     pub fn role_name(&self) -> &str {
         self.exact_role.as_deref().unwrap_or_else(|| self.role.name())
     }
