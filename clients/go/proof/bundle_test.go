@@ -5,8 +5,6 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -15,19 +13,7 @@ import (
 // readBundle returns a pipeline's bundle: `split`, an array `count` over its 2 files, and `sum`.
 func readBundle(t *testing.T) (*Root, []byte) {
 	t.Helper()
-	file, err := os.ReadFile(filepath.Join(published, "bundle", "root.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	root, err := ParseRoot(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	bundle, err := os.ReadFile(filepath.Join(published, "bundle", "job.bundle"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return root, bundle
+	return readFiles(t, published+"/bundle/root.json", published+"/bundle/job.bundle")
 }
 
 func TestVerifyBundleFollowsPublishedPipeline(t *testing.T) {
@@ -62,8 +48,8 @@ func TestVerifyBundleFollowsPublishedPipeline(t *testing.T) {
 }
 
 // An alteration of a label, or one that withholds something, may pass. It must not change a verified fact.
-func TestVerifyBundleReturnsNoAlteredFact(t *testing.T) {
-	root, bundle := readBundle(t)
+func linesOfBundle(t *testing.T, bundle []byte) []string {
+	t.Helper()
 	unpacked, err := gzip.NewReader(bytes.NewReader(bundle))
 	if err != nil {
 		t.Fatal(err)
@@ -72,6 +58,50 @@ func TestVerifyBundleReturnsNoAlteredFact(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
+}
+
+func TestVerifyBundleRefusesEveryAlteredVerdict(t *testing.T) {
+	root, bundle := readFiles(t, published+"/verdicts/owners/root.json", published+"/verdicts/owners/reproduced.bundle")
+	lines := linesOfBundle(t, bundle)
+	// A verdict travels as the only entry of a directory.
+	position := slices.IndexFunc(lines, func(line string) bool { return strings.Contains(line, `"path":"verdict"`) })
+	var line map[string]map[string]any
+	if err := json.Unmarshal([]byte(lines[position]), &line); err != nil {
+		t.Fatal(err)
+	}
+	kind := line["directory"]["entries"].([]any)[0].(map[string]any)["kind"].(map[string]any)
+	decoder := json.NewDecoder(strings.NewReader(kind["link"].(string)))
+	decoder.UseNumber()
+	var verdict any
+	if err := decoder.Decode(&verdict); err != nil {
+		t.Fatal(err)
+	}
+	holds := func() bool {
+		link, _ := json.Marshal(verdict)
+		kind["link"] = string(link)
+		encoded, _ := json.Marshal(line)
+		lines[position] = string(encoded)
+		_, err := VerifyBundle(strings.NewReader(strings.Join(lines, "\n")), root, 1)
+		return err == nil
+	}
+	if !holds() {
+		t.Fatal("the unaltered bundle is refused")
+	}
+	altered := 0
+	alter(verdict, func(change string, _ bool) {
+		altered++
+		if holds() {
+			t.Error(change)
+		}
+	})
+	if altered < 50 {
+		t.Errorf("only %d alterations", altered)
+	}
+}
+
+func TestVerifyBundleReturnsNoAlteredFact(t *testing.T) {
+	root, bundle := readBundle(t)
 	facts := func(lines []string) (map[string]bool, error) {
 		tasks, err := VerifyBundle(strings.NewReader(strings.Join(lines, "\n")), root, 1)
 		found := map[string]bool{}
@@ -86,7 +116,7 @@ func TestVerifyBundleReturnsNoAlteredFact(t *testing.T) {
 		}
 		return found, err
 	}
-	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+	lines := linesOfBundle(t, bundle)
 	original, err := facts(lines)
 	if err != nil {
 		t.Fatal(err)

@@ -15,7 +15,12 @@ const published = "../../../crates/formats/grey-proof/tests/published"
 
 func read(t *testing.T, name string) (*Root, []byte) {
 	t.Helper()
-	file, err := os.ReadFile(filepath.Join(published, name, "root.json"))
+	return readFiles(t, filepath.Join(published, name, "root.json"), filepath.Join(published, name, "proof.json"))
+}
+
+func readFiles(t *testing.T, rootPath, proofPath string) (*Root, []byte) {
+	t.Helper()
+	file, err := os.ReadFile(rootPath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -23,7 +28,7 @@ func read(t *testing.T, name string) (*Root, []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	proof, err := os.ReadFile(filepath.Join(published, name, "proof.json"))
+	proof, err := os.ReadFile(proofPath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,8 +71,19 @@ func TestVerifyRefusesProofOfAnotherCluster(t *testing.T) {
 }
 
 func TestVerifyRefusesEveryAlteration(t *testing.T) {
-	for _, name := range []string{"one", "three", "version-2"} {
-		root, proof := read(t, name)
+	const release = "../../../tests/compat/b14e5f33"
+	for name, rootPath := range map[string]string{
+		published + "/one/proof.json":       published + "/one/root.json",
+		published + "/three/proof.json":     published + "/three/root.json",
+		published + "/version-2/proof.json": published + "/version-2/root.json",
+		// Version 2 with an issuer, and with output files.
+		release + "/cluster.proof.json":  release + "/cluster.root.json",
+		release + "/local.t2.proof.json": release + "/local.root.json",
+	} {
+		root, proof := readFiles(t, rootPath, name)
+		if _, err := Verify(proof, root, 1); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
 		decoder := json.NewDecoder(strings.NewReader(string(proof)))
 		decoder.UseNumber()
 		var document any

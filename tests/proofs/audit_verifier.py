@@ -1,7 +1,6 @@
-"""Verifies proofs and audit exports of Grey offline. Written from docs/reference/proof-format.md alone.
+"""Verifies audit exports of Grey offline. Written from docs/reference/proof-format.md alone.
 
-    python3 verifier.py --root root.json [--quorum N] PROOF...
-    python3 verifier.py --root root.json --audit EXPORT...
+    python3 audit_verifier.py --root root.json EXPORT...
 
 It prints a line of JSON for each file. Exit status: 0 every file holds, 1 one does not.
 """
@@ -22,13 +21,10 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 MAX_INTEGER = 2**53 - 1
-MAX_PROOF_BYTES = 16 * 1024 * 1024
-MAX_VERDICTS = 256
 MAX_ISSUERS = 8
 MAX_SIGNATURES = 64
 
 CERTIFICATE_TYPE = "application/vnd.grey.certificate.v1+json"
-REPORT_TYPE = "application/vnd.grey.report.v1+json"
 
 
 class Refused(Exception):
@@ -128,18 +124,6 @@ def sha256(*parts: bytes) -> bytes:
     return hashlib.sha256(b"".join(parts)).digest()
 
 
-def number(value: int) -> bytes:
-    return value.to_bytes(8, "little")
-
-
-def field(data: bytes) -> bytes:
-    return number(len(data)) + data
-
-
-def domain_hash(domain: str, *parts: bytes) -> bytes:
-    return sha256(field(domain.encode()), *parts)
-
-
 def canonical(value: object) -> bytes:
     return json.dumps(
         value, ensure_ascii=False, separators=(",", ":"), sort_keys=True
@@ -201,24 +185,10 @@ def small_integer(value: object) -> int:
     return integer(value)
 
 
-def flag(value: object) -> bool:
-    if not isinstance(value, bool):
-        raise Refused(f"{value!r:.80} is neither true nor false")
-    return value
-
-
 def digest(value: object) -> bytes:
     ensure(
         re.fullmatch("[0-9a-f]{64}", text(value)) is not None,
         f"{value!r:.80} is not a digest",
-    )
-    return bytes.fromhex(text(value))
-
-
-def short_salt(value: object) -> bytes:
-    ensure(
-        re.fullmatch("[0-9a-f]{32}", text(value)) is not None,
-        f"{value!r:.80} is not a salt",
     )
     return bytes.fromhex(text(value))
 
@@ -262,10 +232,6 @@ def envelope_bytes(value: object) -> bytes:
     padded = symbols + "=" * (-len(symbols) % 4)
     ensure(padded.startswith(given), "base64 has too much padding")
     return base64_of(padded)
-
-
-def nullable(reader: Reader) -> Reader:
-    return lambda value: None if value is None else reader(value)
 
 
 def constant(expected: str) -> Reader:
@@ -345,163 +311,8 @@ CERTIFICATE = members(
         "type": constant("urn:grey:certificate:v1"),
     }
 )
-EXECUTION_V1 = members(
-    {
-        "assignment_index": integer,
-        "assignment_term": integer,
-        "attempt_epoch": small_integer,
-        "certificate": digest,
-        "cluster": digest,
-        "completed_at": time,
-        "cpu_time_us": integer,
-        "duration_us": integer,
-        "exec_key": digest,
-        "executor": text,
-        "exit_code": nullable(small_integer),
-        "job_id": integer,
-        "outcome": text,
-        "peak_memory_bytes": integer,
-        "result_hash": digest,
-        "sandbox_level": text,
-        "started_at": time,
-        "task_id": integer,
-        "tenant": text,
-        "tier": text,
-        "usage_source": text,
-        "worker_id": digest,
-    }
-)
-EXECUTION_V2 = members(
-    {
-        "attempt": members(
-            {
-                "assignment_index": integer,
-                "assignment_term": integer,
-                "attempt_epoch": small_integer,
-                "cpu_time_us": integer,
-                "duration_us": integer,
-                "job_id": integer,
-                "peak_memory_bytes": integer,
-                "sealed_exec_key": digest,
-                "started_at": time,
-                "task_id": integer,
-            }
-        ),
-        "context": members(
-            {
-                "certificate": digest,
-                "cluster": digest,
-                "executor": text,
-                "sandbox_level": text,
-                "tenant": text,
-                "tier": text,
-                "usage_source": text,
-                "worker_id": digest,
-            }
-        ),
-    }
-)
 
 
-def statement_reader(predicate_type: str, predicate: Reader) -> Reader:
-    return members(
-        {
-            "_type": constant("https://in-toto.io/Statement/v1"),
-            "predicate": predicate,
-            "predicateType": constant(predicate_type),
-            "subject": array(
-                members({"digest": members({"sha256": digest}), "name": text})
-            ),
-        }
-    )
-
-
-RESULT = members(
-    {
-        "outcome_class": text,
-        "exit_code": nullable(small_integer),
-        "stdout_size_bytes": integer,
-        "stdout_digest": digest,
-        "files": array(
-            members(
-                {"executable": flag, "size_bytes": integer, "digest": digest},
-                {"path": text, "path_base64": base64_of},
-            )
-        ),
-    }
-)
-REPORT = members(
-    {
-        "certificate": digest,
-        "cluster": digest,
-        "incarnation": integer,
-        "leaf_count": small_integer,
-        "root": digest,
-        "sequence": integer,
-        "worker_id": digest,
-    }
-)
-LOG = members(
-    {
-        "entry": members(
-            {
-                "index": integer,
-                "refused": array(small_integer),
-                "report_digest": digest,
-                "term": integer,
-            }
-        ),
-        "position": integer,
-        "path": array(digest),
-        "checkpoint": text,
-        "servers": array(ENVELOPE),
-    }
-)
-CHECKED_RESULT = members(
-    {
-        "epoch": small_integer,
-        "node": digest,
-        "owner": nullable(text),
-        "result_hash": digest,
-        "task": integer,
-    }
-)
-VERDICT_RECORD = members(
-    {
-        "checks": array(CHECKED_RESULT),
-        "job": integer,
-        "outvoted": nullable(digest),
-        "result": CHECKED_RESULT,
-        "verdict": text,
-    }
-)
-VERDICT = members(
-    {"position": integer, "path": array(digest), "record": VERDICT_RECORD}
-)
-
-
-def proof_reader(version: int, predicate: Reader, salt: Reader) -> Reader:
-    return members(
-        {
-            "type": constant(f"urn:grey:proof:v{version}"),
-            "statement": statement_reader(
-                f"urn:grey:predicate:execution:v{version}", predicate
-            ),
-            "result": RESULT,
-            "leaf": members(
-                {"index": small_integer, "salt": salt, "path": array(digest)}
-            ),
-            "report": REPORT,
-            "signature": envelope_bytes,
-            "certificate": ENVELOPE,
-            "log": LOG,
-        },
-        {"issuers": array(ENVELOPE), "verdicts": array(VERDICT)},
-    )
-
-
-PROOF_V1 = proof_reader(1, EXECUTION_V1, digest)
-PROOF_V2 = proof_reader(2, EXECUTION_V2, short_salt)
 AUDIT_CHECKPOINT = members(
     {
         "type": constant("urn:grey:audit-export:v1"),
@@ -626,9 +437,7 @@ class Trust:
             )
         return certificate
 
-    def checkpoint(
-        self, note: str, servers: list[dict[str, Any]], quorum: int
-    ) -> tuple[int, bytes]:
+    def checkpoint(self, note: str, servers: list[dict[str, Any]]) -> tuple[int, bytes]:
         """Size and root of the log that the servers signed."""
         form = r"grey/([0-9a-f]{64})\n(0|[1-9][0-9]{0,19})\n([^\n]{44})\n\n((?:\u2014 [0-9a-f]{64} [^\n]{92}\n)*)"
         found = re.fullmatch(form, note)
@@ -660,7 +469,7 @@ class Trust:
             )
             check_signature(key, signed, signature[4:])
         ensure(not given, "the checkpoint has a signature without a certificate")
-        required = max(quorum, self.root["checkpoint_signatures"])
+        required = self.root["checkpoint_signatures"]
         ensure(
             len(lines) >= required,
             f"{len(lines)} servers signed the checkpoint; {required} are required",
@@ -668,197 +477,10 @@ class Trust:
         return int(size), base64_of(root)
 
 
-# Proofs.
+# Audit exports.
 
 
-def result_hash(result: dict[str, Any]) -> bytes:
-    files = []
-    for file in result["files"]:
-        ensure(
-            ("path" in file) != ("path_base64" in file),
-            "a file needs either path or path_base64",
-        )
-        path = file["path"].encode() if "path" in file else file["path_base64"]
-        files.append(
-            (
-                path,
-                number(file["executable"]),
-                number(file["size_bytes"]),
-                field(file["digest"]),
-            )
-        )
-    ensure(
-        len({path for path, *_ in files}) == len(files), "a result names a file twice"
-    )
-    code = result["exit_code"]
-    return domain_hash(
-        "grey/result/v1",
-        field(result["outcome_class"].encode()),
-        field(b"" if code is None else code.to_bytes(4, "little")),
-        number(result["stdout_size_bytes"]),
-        field(result["stdout_digest"]),
-        number(len(files)),
-        *(field(path) + b"".join(rest) for path, *rest in sorted(files)),
-    )
-
-
-def subject_of(proof: dict[str, Any], task_id: int) -> bytes:
-    """The digest of the statement's subject."""
-    subjects = proof["statement"]["subject"]
-    ensure(len(subjects) == 1, "the statement has not exactly one subject")
-    ensure(
-        subjects[0]["name"] == f"grey:task:{task_id}:result",
-        "the subject has another name",
-    )
-    result_hash: bytes = subjects[0]["digest"]["sha256"]
-    return result_hash
-
-
-def execution_v1(proof: dict[str, Any]) -> tuple[dict[str, Any], bytes]:
-    """The signed values of a statement, and the hash of its leaf."""
-    execution, result = proof["statement"]["predicate"], proof["result"]
-    ensure(
-        subject_of(proof, execution["task_id"]) == execution["result_hash"],
-        "the subject has another digest",
-    )
-    ensure(
-        execution["outcome"] == result["outcome_class"],
-        "the result has another outcome",
-    )
-    ensure(
-        execution["exit_code"] == result["exit_code"],
-        "the result has another exit code",
-    )
-    return execution, sha256(
-        b"\x00", proof["leaf"]["salt"], canonical(proof["statement"]["raw"])
-    )
-
-
-def execution_v2(proof: dict[str, Any]) -> tuple[dict[str, Any], bytes]:
-    """The same for version 2."""
-    attempt, context = (
-        proof["statement"]["predicate"]["attempt"],
-        proof["statement"]["predicate"]["context"],
-    )
-    result = subject_of(proof, attempt["task_id"])
-    leaf = sha256(
-        b"\x00",
-        proof["leaf"]["salt"],
-        number(attempt["job_id"]),
-        number(attempt["task_id"]),
-        attempt["attempt_epoch"].to_bytes(4, "little"),
-        number(attempt["started_at"]),
-        number(attempt["duration_us"]),
-        number(attempt["cpu_time_us"]),
-        number(attempt["peak_memory_bytes"]),
-        number(attempt["assignment_term"]),
-        number(attempt["assignment_index"]),
-        attempt["sealed_exec_key"],
-        result,
-        sha256(canonical(context["raw"])),
-    )
-    completed_at = attempt["started_at"] + attempt["duration_us"] // 1_000
-    return {
-        **context,
-        **attempt,
-        "completed_at": completed_at,
-        "result_hash": result,
-    }, leaf
-
-
-def verify_proof(data: bytes, root: dict[str, Any], quorum: int) -> None:
-    ensure(len(data) <= MAX_PROOF_BYTES, f"it has more than {MAX_PROOF_BYTES} bytes")
-    value = parse(data)
-    if isinstance(value, dict) and value.get("type") == "urn:grey:proof:v2":
-        proof = PROOF_V2(value)
-        execution, leaf_hash = execution_v2(proof)
-    else:
-        proof = PROOF_V1(value)
-        execution, leaf_hash = execution_v1(proof)
-    trust = Trust(root, proof.get("issuers", []))
-    report, leaf, log = proof["report"], proof["leaf"], proof["log"]
-
-    ensure(
-        execution["cluster"] == report["cluster"] == root["cluster"],
-        "the proof belongs to another cluster",
-    )
-    worker = trust.certificate(proof["certificate"], "worker")
-    ensure(
-        execution["certificate"] == report["certificate"] == worker["id"],
-        "another certificate is named",
-    )
-    ensure(
-        execution["worker_id"] == report["worker_id"] == worker["node_id"],
-        "another worker is named",
-    )
-    ensure(execution["tier"] == worker["tier"], "the certificate has another tier")
-    ensure(
-        worker["not_before"]
-        <= execution["started_at"]
-        <= execution["completed_at"]
-        <= worker["not_after"],
-        "the execution lies outside the certificate's validity",
-    )
-
-    header = canonical({"type": "urn:grey:report:v1", **report["raw"]})
-    check_signature(
-        worker["public_key"], signed_bytes(REPORT_TYPE, header), proof["signature"]
-    )
-    included = leads_to(
-        report["root"], leaf_hash, leaf["index"], report["leaf_count"], leaf["path"]
-    )
-    ensure(included, "the statement does not lead to the signed root")
-    ensure(
-        execution["result_hash"] == result_hash(proof["result"]),
-        "the result has another hash",
-    )
-
-    entry = log["entry"]
-    accepted = domain_hash("grey/report/v1", field(header), field(proof["signature"]))
-    ensure(
-        entry["report_digest"] == accepted, "the log entry belongs to another report"
-    )
-    ensure(leaf["index"] not in entry["refused"], "the cluster refused the attempt")
-    size, log_root = trust.checkpoint(log["checkpoint"], log["servers"], quorum)
-    entry_hash = sha256(
-        b"\x00", canonical({"type": "urn:grey:log:report:v1", **entry["raw"]})
-    )
-    ensure(
-        leads_to(log_root, entry_hash, log["position"], size, log["path"]),
-        "the log does not have the entry",
-    )
-    verify_verdicts(proof.get("verdicts", []), execution, size, log_root)
-
-
-def verify_verdicts(
-    verdicts: list[dict[str, Any]], execution: dict[str, Any], size: int, root: bytes
-) -> None:
-    ensure(len(verdicts) <= MAX_VERDICTS, f"it has more than {MAX_VERDICTS} verdicts")
-    positions = [verdict["position"] for verdict in verdicts]
-    ensure(positions == sorted(set(positions)), "the verdicts do not ascend")
-    names = {
-        "task": "task_id",
-        "epoch": "attempt_epoch",
-        "node": "worker_id",
-        "result_hash": "result_hash",
-    }
-    for verdict in verdicts:
-        record = verdict["record"]
-        typed = canonical({"type": "urn:grey:log:verdict:v1", **record["raw"]})
-        leaf = sha256(b"\x00", typed)
-        included = leads_to(root, leaf, verdict["position"], size, verdict["path"])
-        ensure(included, "the log does not have a verdict")
-        ensure(
-            record["verdict"] in ["reproduced", "inconclusive"],
-            "the result is contradicted",
-        )
-        ensure(
-            all(record["result"][name] == execution[names[name]] for name in names),
-            "a verdict is about another result",
-        )
-
-
-def verify_audit(data: bytes, root: dict[str, Any], quorum: int) -> None:
+def verify_audit(data: bytes, root: dict[str, Any]) -> None:
     checkpoint: tuple[int, bytes] | None = None
     last: int | None = None
     for line in data.splitlines():
@@ -866,9 +488,7 @@ def verify_audit(data: bytes, root: dict[str, Any], quorum: int) -> None:
         if isinstance(value, dict) and "type" in value:
             header = AUDIT_CHECKPOINT(value)
             trust = Trust(root, header.get("issuers", []))
-            checkpoint = trust.checkpoint(
-                header["checkpoint"], header["servers"], quorum
-            )
+            checkpoint = trust.checkpoint(header["checkpoint"], header["servers"])
             continue
         found = AUDIT_LINE(value)
         record = found["record"]
@@ -904,19 +524,10 @@ def trusted(data: bytes) -> dict[str, Any]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(
-        description="Verifies proofs and audit exports of Grey offline."
+        description="Verifies audit exports of Grey offline."
     )
     parser.add_argument(
         "--root", type=Path, required=True, help="root file of the cluster"
-    )
-    parser.add_argument(
-        "--quorum",
-        type=int,
-        default=1,
-        help="minimum number of servers that signed the log's root",
-    )
-    parser.add_argument(
-        "--audit", action="store_true", help="the files are audit exports"
     )
     parser.add_argument("files", type=Path, nargs="+", metavar="FILE")
     arguments = parser.parse_args()
@@ -925,9 +536,7 @@ def main() -> int:
     for path in arguments.files:
         refusal = None
         try:
-            (verify_audit if arguments.audit else verify_proof)(
-                path.read_bytes(), root, arguments.quorum
-            )
+            verify_audit(path.read_bytes(), root)
         except Refused as refused:
             refusal, holds = str(refused), False
         print(
