@@ -1,4 +1,6 @@
 //! Command lines that a user can copy into a shell.
+//!
+//! `shlex` would quote every word with `=`, `,` or `%`, such as `--epochs=3`, and so make most lines hard to read.
 
 /// A word as a shell reads it back.
 pub fn shell_word(word: &str) -> String {
