@@ -8,18 +8,16 @@ use serde_json::{Value, json};
 use crate::process::{cargo, output_of, read_text, results, root, text_of, write};
 
 /// Checksums of crates from the lock file, by name and version.
-fn checksums(lock: &str) -> BTreeMap<(String, String), String> {
+fn checksums(lock: &str) -> Result<BTreeMap<(String, String), String>, String> {
+    let lock: Value = toml::from_str(lock).map_err(|error| format!("Cargo.lock: {error}"))?;
     let mut found = BTreeMap::new();
-    for package in lock.split("[[package]]").skip(1) {
-        let value = |key: &str| {
-            let line = package.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(" = "))?;
-            Some(line.trim_matches('"').to_owned())
-        };
+    for package in lock["package"].as_array().into_iter().flatten() {
+        let value = |key: &str| package[key].as_str().map(str::to_owned);
         if let (Some(name), Some(version), Some(sum)) = (value("name"), value("version"), value("checksum")) {
             found.insert((name, version), sum);
         }
     }
-    found
+    Ok(found)
 }
 
 /// The package `root` and everything that it links or runs at build time, by the identifiers of `cargo metadata`.
@@ -75,7 +73,8 @@ fn bill(metadata: &Value, lock: &str) -> Result<Value, String> {
         nodes.iter().filter_map(|node| Some((node["id"].as_str()?, node))).collect();
     let grey =
         by_id.iter().find(|(_, package)| package["name"] == "grey").ok_or("there is no package grey")?.0;
-    let (checksums, used) = (checksums(lock), reachable(&nodes, grey));
+    let checksums = checksums(lock)?;
+    let used = reachable(&nodes, grey);
     let described =
         |id: &str| by_id.get(id).map(|package| component(package, &checksums)).unwrap_or_default();
     let mut application = described(grey);

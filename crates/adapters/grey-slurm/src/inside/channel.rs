@@ -34,7 +34,7 @@ fn random() -> io::Result<[u8; 32]> {
 }
 
 pub(crate) fn random_key() -> Result<String> {
-    Ok(random().map_err(error::io("get", "random bytes"))?.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(random().map_err(error::io("get", "random bytes"))?))
 }
 
 /// The nodes of a running job.

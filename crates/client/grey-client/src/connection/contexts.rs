@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use grey_api::{Address, Trust};
 use grey_inputs::read_bounded;
+use grey_io::atomic_file::{self, Readers};
 use grey_io::suggest::closest_match;
 use grey_io::text;
 use serde::{Deserialize, Serialize};
@@ -144,21 +144,11 @@ pub fn check_name(name: &str) -> Result<(), Error> {
 
 /// Replaces a file atomically by one that only this user can read.
 pub fn write_private(path: &Path, text: &str) -> Result<(), Error> {
-    let temporary = path.with_added_extension("new");
     let write = || -> std::io::Result<()> {
         if let Some(directory) = path.parent() {
             create_private_directory(directory)?;
         }
-        // A file that an interrupted command left may have other permissions.
-        match std::fs::remove_file(&temporary) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut options = std::fs::OpenOptions::new();
-        let mut file = private(options.write(true).create_new(true)).open(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&temporary, path)
+        atomic_file::write(path, text.as_bytes(), Readers::Owner)
     };
     write().map_err(|error| Error::io("write", path.display(), &error))
 }

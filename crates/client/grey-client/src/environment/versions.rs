@@ -1,11 +1,11 @@
 //! Remembers the versions of unpinned requirements on the user's machine, as a virtual environment would. The cluster's
 //! cache cannot: its keys change with isolation and quotas, and its results expire.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use grey_inputs::{read_bounded, remove_old_records};
+use grey_io::atomic_file::write_cached;
 use grey_proof::{Digest, DigestBuilder};
 
 use super::builder::MAX_READ_BYTES;
@@ -44,11 +44,7 @@ impl Record {
             return;
         };
         remove_old_records(folder);
-        drop(std::fs::create_dir_all(folder).and_then(|()| {
-            let mut new = tempfile::NamedTempFile::new_in(folder)?;
-            new.write_all(bytes)?;
-            Ok(new.persist(file)?)
-        }));
+        drop(std::fs::create_dir_all(folder).and_then(|()| write_cached(file, bytes)));
     }
 }
 

@@ -1,8 +1,10 @@
-//! Files that get their name only when they are complete.
+//! Files that the user has named for an output. A regular one is replaced atomically, and a pipe or device is written.
 
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+
+use grey_io::atomic_file::{self, Readers};
 
 use super::object_storage::must_be_local;
 use crate::error::Error;
@@ -24,64 +26,64 @@ pub fn write_whole(path: &Path, bytes: &[u8]) -> Result<(), Error> {
 
 /// A file that is being written. Without [`AtomicFile::finish`], an earlier file of its name stays.
 pub struct AtomicFile {
-    file: File,
+    sink: Sink,
     /// The path in messages.
     shown: PathBuf,
-    /// The temporary path and the final one; `None` for a pipe or a device.
-    names: Option<(PathBuf, PathBuf)>,
+}
+
+enum Sink {
+    Replacement(atomic_file::AtomicFile),
+    /// A pipe or a device.
+    Stream(File),
+}
+
+impl Sink {
+    fn open(path: &Path) -> std::io::Result<Sink> {
+        if !is_replaceable(path) {
+            return File::options().append(true).open(path).map(Sink::Stream);
+        }
+        let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let new = atomic_file::AtomicFile::create(&target, Readers::Umask)?;
+        if let Ok(earlier) = target.metadata() {
+            // Some file systems have no permissions.
+            drop(new.file().set_permissions(earlier.permissions()));
+        }
+        Ok(Sink::Replacement(new))
+    }
 }
 
 impl AtomicFile {
     /// Begins a file that the user has named. A link keeps leading to it.
     pub fn named(path: &Path) -> Result<AtomicFile, Error> {
         must_be_local(path)?;
-        AtomicFile::open(path, path.canonicalize().unwrap_or_else(|_| path.to_owned()))
-    }
-
-    fn open(shown: &Path, target: PathBuf) -> Result<AtomicFile, Error> {
-        let failed = |error| Error::io("write", shown.display(), &error);
-        if !is_replaceable(shown) {
-            let file = File::options().append(true).open(shown).map_err(failed)?;
-            return Ok(AtomicFile { file, shown: shown.to_owned(), names: None });
-        }
-        let mut name = target.file_name().unwrap_or_default().to_os_string();
-        name.push(format!(".{}.new", std::process::id()));
-        let temporary = target.with_file_name(name);
-        let file = File::create(&temporary).map_err(failed)?;
-        if let Ok(earlier) = target.metadata() {
-            // Some file systems have no permissions.
-            drop(file.set_permissions(earlier.permissions()));
-        }
-        Ok(AtomicFile { file, shown: shown.to_owned(), names: Some((temporary, target)) })
+        let sink = Sink::open(path).map_err(|error| Error::io("write", path.display(), &error))?;
+        Ok(AtomicFile { sink, shown: path.to_owned() })
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.file.write_all(bytes).map_err(|error| self.failed(&error))
+        let written = match &mut self.sink {
+            Sink::Replacement(file) => file.write_all(bytes),
+            Sink::Stream(file) => file.write_all(bytes),
+        };
+        written.map_err(|error| Error::io("write", self.shown.display(), &error))
     }
 
     /// Makes the file durable, and gives it its name.
-    pub fn finish(mut self) -> Result<(), Error> {
-        if self.names.is_some() {
-            self.file.sync_all().map_err(|error| self.failed(&error))?;
-        }
-        if let Some((temporary, target)) = &self.names {
-            std::fs::rename(temporary, target).map_err(|error| self.failed(&error))?;
-        }
-        self.names = None;
-        Ok(())
-    }
-
-    fn failed(&self, error: &std::io::Error) -> Error {
-        Error::io("write", self.shown.display(), error)
+    pub fn finish(self) -> Result<(), Error> {
+        let Sink::Replacement(file) = self.sink else { return Ok(()) };
+        file.commit().map_err(|error| Error::io("write", self.shown.display(), &error))
     }
 }
 
-impl Drop for AtomicFile {
-    fn drop(&mut self) {
-        if let Some((temporary, _)) = &self.names {
-            drop(std::fs::remove_file(temporary));
-        }
+/// Checks the path of a file that an option names, so that a wrong path does not cost a run.
+pub fn writable(option: &str, path: Option<&Path>) -> Result<(), Error> {
+    let Some(path) = path else { return Ok(()) };
+    must_be_local(path)?;
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if path.is_dir() || !directory.is_dir() || path.to_string_lossy().ends_with(std::path::is_separator) {
+        return Err(Error::usage(format!("{option} {}: the file cannot be written there", path.display())));
     }
+    Ok(())
 }
 
 #[cfg(all(test, unix))]
@@ -124,15 +126,4 @@ mod tests {
         assert!(message.starts_with("cannot write absent/export: "), "{message}");
         assert!(write_whole(Path::new("s3://b/export"), b"").unwrap_err().message.contains("is an object"));
     }
-}
-
-/// Checks the path of a file that an option names, so that a wrong path does not cost a run.
-pub fn writable(option: &str, path: Option<&Path>) -> Result<(), Error> {
-    let Some(path) = path else { return Ok(()) };
-    must_be_local(path)?;
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    if path.is_dir() || !directory.is_dir() || path.to_string_lossy().ends_with(std::path::is_separator) {
-        return Err(Error::usage(format!("{option} {}: the file cannot be written there", path.display())));
-    }
-    Ok(())
 }

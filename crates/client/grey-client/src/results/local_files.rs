@@ -2,9 +2,10 @@
 
 use std::fs::{File, Metadata};
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::path::Path;
 use std::time::SystemTime;
+
+use tempfile::TempPath;
 
 use crate::system::{create_link, create_unnamed, give_name, set_permissions};
 
@@ -13,37 +14,18 @@ const MAX_SEARCHED_BYTES: usize = 1 << 20;
 /// The part of an attempt's directory before the number of its task.
 const ATTEMPT_DIRECTORY: &[u8] = b"/attempts/t";
 
-/// A name that is removed unless it was renamed.
-struct Temporary(Option<PathBuf>);
-
-impl Temporary {
-    fn create<T>(
-        directory: &Path,
-        create: impl FnOnce(&Path) -> io::Result<T>,
-    ) -> io::Result<(Temporary, T)> {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let path = directory.join(format!(".grey-{}-{number}.part", std::process::id()));
-        create(&path).map(|created| (Temporary(Some(path)), created))
-    }
-
-    fn rename(mut self, path: &Path) -> io::Result<()> {
-        self.0.iter().try_for_each(|temporary| std::fs::rename(temporary, path))?;
-        self.0 = None;
-        Ok(())
-    }
-}
-
-impl Drop for Temporary {
-    fn drop(&mut self) {
-        self.0.iter().for_each(|temporary| drop(std::fs::remove_file(temporary)));
-    }
+/// Creates something under a name that is removed unless it is renamed.
+fn with_temporary_name<T>(
+    directory: &Path,
+    create: impl FnMut(&Path) -> io::Result<T>,
+) -> io::Result<(T, TempPath)> {
+    Ok(tempfile::Builder::new().prefix(".grey-").suffix(".part").make_in(directory, create)?.into_parts())
 }
 
 /// A file while it is written. Where the file system allows, it has no name, so even `kill -9` leaves nothing.
 pub struct Part {
     file: File,
-    temporary: Option<Temporary>,
+    temporary: Option<TempPath>,
     /// Its time of modification.
     time: SystemTime,
     /// Its content, as long as it will be searched.
@@ -55,7 +37,7 @@ impl Part {
         if let Some(file) = create_unnamed(directory) {
             return Ok(Part { file, temporary: None, time, searched: Some(Vec::new()) });
         }
-        let (temporary, file) = Temporary::create(directory, |path| File::create_new(path))?;
+        let (file, temporary) = with_temporary_name(directory, |path| File::create_new(path))?;
         Ok(Part { file, temporary: Some(temporary), time, searched: Some(Vec::new()) })
     }
 
@@ -99,13 +81,13 @@ impl Part {
             Some(temporary) => temporary,
             None => match give_name(&file, path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                    Temporary::create(directory_of(path), |temporary| give_name(&file, temporary))?.0
+                    with_temporary_name(directory_of(path), |temporary| give_name(&file, temporary))?.1
                 }
                 named => return named,
             },
         };
         drop(file);
-        temporary.rename(path)
+        Ok(temporary.persist(path)?)
     }
 }
 
@@ -115,5 +97,6 @@ pub fn directory_of(path: &Path) -> &Path {
 
 /// Creates or replaces a link.
 pub fn write_link(path: &Path, target: &Path) -> io::Result<()> {
-    Temporary::create(directory_of(path), |temporary| create_link(target, temporary))?.0.rename(path)
+    let ((), link) = with_temporary_name(directory_of(path), |temporary| create_link(target, temporary))?;
+    Ok(link.persist(path)?)
 }

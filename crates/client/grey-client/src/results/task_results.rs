@@ -98,13 +98,7 @@ pub async fn save_kept_files(
     let count = count_of_files(kept);
     // Without new files, a list of changes can still name removed ones.
     if count == 0 && kept.has_changes.is_none() {
-        reporter.notify(
-            NoticeKind::DataLost,
-            &format!(
-                "{} has kept no files",
-                task.id
-            ),
-        );
+        reporter.notify(NoticeKind::DataLost, &format!("{} has kept no files", task.id));
         return Ok(());
     }
     let saved = reporter.during("fetching the output files", save_outputs(client, kept, to)).await;
@@ -140,9 +134,7 @@ pub async fn proof(client: &Client, task: &str, attempt: Option<u32>) -> Result<
 pub fn relative(file: &FileStatus) -> Option<PathBuf> {
     let raw = match &file.path_hex {
         None => file.path.clone().into_bytes(),
-        Some(hex) => (0..hex.len() / 2)
-            .map(|at| hex.get(2 * at..2 * at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok()))
-            .collect::<Option<Vec<u8>>>()?,
+        Some(digits) => hex::decode(digits).ok()?,
     };
     let relative = path_of(raw)?;
     let inside = relative.components().all(|part| matches!(part, Component::Normal(_)));

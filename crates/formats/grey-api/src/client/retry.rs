@@ -5,6 +5,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use grey_io::backoff::Backoff;
+
 use super::ClientError;
 use crate::call::Repeat;
 use crate::problem::ErrorCode;
@@ -104,7 +106,8 @@ pub(crate) struct Retries {
 /// The attempts of one request.
 pub(crate) struct Attempts {
     begun: Instant,
-    ceiling: Duration,
+    /// The longest waits before its retries.
+    ceilings: Backoff,
     /// The request was repeated with a new token. A refusal of that token is final.
     pub(crate) has_renewed_token: bool,
 }
@@ -128,8 +131,9 @@ impl Retries {
     }
 
     pub(crate) fn begin(&self) -> Attempts {
-        let ceiling = self.options.map_or(Duration::ZERO, |options| options.first_wait);
-        Attempts { begun: Instant::now(), ceiling, has_renewed_token: false }
+        let options = self.options.unwrap_or_default();
+        let ceilings = Backoff::new(options.first_wait, options.longest_wait);
+        Attempts { begun: Instant::now(), ceilings, has_renewed_token: false }
     }
 
     /// How long to wait before another attempt; `None` when the failure is final.
@@ -142,12 +146,11 @@ impl Retries {
         let options = self.options?;
         let asked = worth(error, repeat)?;
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let wait = asked + part(&mut state.random, attempts.ceiling);
+        let wait = asked + part(&mut state.random, attempts.ceilings.next_wait());
         if attempts.begun.elapsed() + wait > options.deadline {
             return None;
         }
         state.left_milli = state.left_milli.checked_sub(RETRY_MILLI)?;
-        attempts.ceiling = attempts.ceiling.saturating_mul(2).min(options.longest_wait);
         (state.said, state.failed_at) = (Some(error.to_string()), Some(Instant::now()));
         state.first_failed_at = state.first_failed_at.or(state.failed_at);
         Some(wait)

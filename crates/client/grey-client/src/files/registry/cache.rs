@@ -2,11 +2,11 @@
 //! kept, because they move. A cache that cannot be used only costs requests.
 
 use std::fs::{DirEntry, File};
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use grey_inputs::read_bounded;
+use grey_io::atomic_file::write_cached;
 use grey_proof::Digest;
 
 use super::repository::MAX_DOCUMENT_BYTES;
@@ -26,9 +26,7 @@ pub(super) fn files(directory: &Path) -> impl Iterator<Item = DirEntry> + use<> 
 /// image may be private.
 pub(super) fn write(directory: &Path, name: &str, bytes: &[u8], max_files: usize) -> Option<()> {
     std::fs::create_dir_all(directory).ok()?;
-    let mut file = tempfile::NamedTempFile::new_in(directory).ok()?;
-    file.write_all(bytes).ok()?;
-    file.persist(directory.join(name)).ok()?;
+    write_cached(&directory.join(name), bytes).ok()?;
     let mut all: Vec<DirEntry> = files(directory).collect();
     let surplus = all.len().checked_sub(max_files)?;
     all.sort_by_cached_key(|file| file.metadata().and_then(|facts| facts.modified()).ok());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use grey_io::backoff::Backoff;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
 use reqwest::Response;
@@ -80,15 +81,23 @@ pub(super) fn transient(answer: &Response, server: &str) -> Option<Failure> {
 }
 
 /// The retries of one document or layer.
-#[derive(Default)]
-pub(super) struct Retries(u32);
+pub(super) struct Retries {
+    count: u32,
+    waits: Backoff,
+}
+
+impl Default for Retries {
+    fn default() -> Retries {
+        Retries { count: 0, waits: Backoff::new(FIRST_WAIT, MAX_RETRY_AFTER) }
+    }
+}
 
 impl Retries {
     /// The wait before the next try, or the error with which the pull fails.
     pub(super) fn after(&mut self, Failure { kind, mut error }: Failure) -> Result<Duration, Error> {
         let asked = match kind {
             Kind::Interrupted => {
-                self.0 = 0;
+                *self = Retries::default();
                 return Ok(Duration::ZERO);
             }
             Kind::Transient(Some(asked)) if asked > MAX_RETRY_AFTER => {
@@ -96,16 +105,16 @@ impl Retries {
                 error.message += &format!(", and asks to wait {asked} s; Grey waits at most {limit} s");
                 return Err(error);
             }
-            Kind::Transient(_) if self.0 >= MAX_RETRIES => {
+            Kind::Transient(_) if self.count >= MAX_RETRIES => {
                 error.message += &format!(", even after {MAX_RETRIES} retries");
                 return Err(error);
             }
             Kind::Transient(asked) => asked,
-            Kind::Unreachable if self.0 < MAX_UNREACHABLE_RETRIES => None,
+            Kind::Unreachable if self.count < MAX_UNREACHABLE_RETRIES => None,
             Kind::Unreachable | Kind::Missing | Kind::Rejected | Kind::Permanent => return Err(error),
         };
-        let wait = asked.unwrap_or(FIRST_WAIT * 2_u32.pow(self.0));
-        self.0 += 1;
+        let wait = asked.unwrap_or(self.waits.next_wait());
+        self.count += 1;
         // Commands that failed together should not all return together.
         Ok(MAX_RETRY_AFTER.min(wait + wait * (getrandom::u32().unwrap_or(0) % 25) / 100))
     }

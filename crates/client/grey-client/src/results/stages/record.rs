@@ -3,10 +3,10 @@
 //! Each directory has a file in the cache. If it is lost, a fetch removes nothing, and reads the local files again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use grey_inputs::{PathContent, read_bounded, remove_old_records};
+use grey_io::atomic_file::write_cached;
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -135,12 +135,10 @@ impl Record {
         }
         self.others.retain(|other| (&other.name, &other.task_file) != (&own.name, &own.task_file));
         let all = Vec::from_iter([own].into_iter().chain(&self.others).take(MAX_PIPELINES));
-        let write = || {
-            let (bytes, mut file) =
-                (serde_json::to_vec(&all).ok()?, tempfile::NamedTempFile::new_in(path.parent()?).ok()?);
-            file.write_all(&bytes).ok()?;
-            file.persist(path).ok().map(|_| Digest::of(&bytes))
-        };
-        self.seen = write().unwrap_or(self.seen);
+        if let Ok(bytes) = serde_json::to_vec(&all)
+            && write_cached(path, &bytes).is_ok()
+        {
+            self.seen = Digest::of(&bytes);
+        }
     }
 }
