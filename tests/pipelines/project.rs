@@ -87,7 +87,7 @@ fn failed_run_shows_item_and_error_and_keeps_earlier_results_as_does_a_rerun() {
         &["(clean, in/b) exited with 1", "  bad 30.", "submit the file again", "keeps 3 file(s)"],
     );
     assert!(!said.contains("bad 20.") && !said.contains("rerun"), "{said}");
-    assert_has(&home.runs("grep '<failure' report.xml"), &["name=\"clean [in/b]\""]);
+    assert_has(&home.runs("grep -B1 '<failure' report.xml"), &["name=\"clean [in/b]\""]);
     home.runs("grey job rerun j1 --task count/a --wait; grey job result --results r --by-stage");
     assert_eq!(files(&home, "r"), all);
     home.runs("grey job result j1/count --results one");

@@ -80,8 +80,8 @@ fn rerun_repeats_failed_and_dependent_tasks_and_reuses_other_outputs() {
     let waited = home.grey(&["job", "wait", "j1"]);
     assert!(waited.errors.contains("1 failed: exited with 1, first t3"), "{}", waited.errors);
     let report = std::fs::read_to_string(home.path("report.xml")).unwrap();
-    assert!(report.contains("tests=\"6\" failures=\"1\" errors=\"0\" skipped=\"1\""), "{report}");
-    assert!(report.contains("<failure type=\"exited\" message=\"exit code 1\">"), "{report}");
+    assert!(report.contains("tests=\"6\" skipped=\"1\" errors=\"0\" failures=\"1\""), "{report}");
+    assert!(report.contains("<failure message=\"exit code 1\" type=\"exited\">"), "{report}");
     let events = home.grey(&["job", "events", "j1"]);
     assert!(events.status == 0 && events.text.contains("failed"), "{}", events.text);
     let job: JobStatus = home.get("/v1/jobs/j1").unwrap();

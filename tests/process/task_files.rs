@@ -133,7 +133,7 @@ fn junit_report_of_a_rerun_keeps_the_indexes_of_an_array() {
     for job in ["j1", "j2"] {
         home.grey(&["job", "result", job, "--junit", "report.xml"]);
         let report = std::fs::read_to_string(home.path("report.xml")).unwrap();
-        let failed = report.lines().find(|line| line.contains("<failure")).unwrap();
+        let failed = report.split("<testcase").find(|case| case.contains("<failure")).unwrap();
         assert!(failed.contains("name=\"shard [2]\""), "{report}");
     }
 }

@@ -1,11 +1,12 @@
 //! JUnit report of a job's results, for build servers.
 
 use std::collections::{HashMap, HashSet};
-use std::fmt::Write;
 use std::path::Path;
+use std::time::Duration;
 
 use grey_api::items::label;
 use grey_api::{Client, ClientError, ErrorCode, StreamName, TaskStatus, calls};
+use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::task_results::every_task;
 use crate::connection::names::Selection;
@@ -41,7 +42,7 @@ pub async fn write(client: &Client, selection: &Selection, path: &Path) -> Resul
     .await?;
     // A build server compares the cases of several runs by their names, and the number of a job is new every time.
     let name = if status.name.is_empty() { "grey" } else { &status.name };
-    write_whole(path, report(name, &cases).as_bytes())
+    write_whole(path, report(name, &cases)?.as_bytes())
 }
 
 /// The last lines that a task wrote to a stream, or a message that they have expired or were deleted.
@@ -69,7 +70,7 @@ pub(super) async fn end_of(client: &Client, task: &TaskStatus, stream: StreamNam
 
 /// Writes the report of a file that has no tasks.
 pub fn write_empty(path: &Path) -> Result<(), Error> {
-    write_whole(path, report("no job", &[]).as_bytes())
+    write_whole(path, report("no job", &[])?.as_bytes())
 }
 
 /// A task, and the end of its output if it failed.
@@ -117,83 +118,59 @@ fn names(cases: &[Case]) -> Vec<String> {
     named.collect()
 }
 
-fn seconds(duration_us: u64) -> String {
-    format!("{}.{:06}", duration_us / 1_000_000, duration_us % 1_000_000)
+/// Prepares a text for the library, which would drop its tabs, and pass on 2 characters that XML forbids.
+fn printable(text: &str) -> String {
+    text.replace('\t', "    ").replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
 }
 
-/// One test case per task: failed, skipped if the task was cancelled or has not ended, or passed.
-fn report(job: &str, cases: &[Case]) -> String {
-    let count = |state: &str| cases.iter().filter(|case| case.task.state == state).count();
-    let skipped = cases.len() - count("completed") - count("failed");
-    let total_us =
-        cases.iter().filter_map(|case| case.task.last_result()).map(|result| result.duration_us).sum();
-    let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
-    // Writing to a `String` does not fail.
-    let _ = writeln!(
-        text,
-        "<testsuite name=\"{}\" tests=\"{}\" failures=\"{}\" errors=\"0\" skipped=\"{skipped}\" time=\"{}\">",
-        escaped(job),
-        cases.len(),
-        count("failed"),
-        seconds(total_us),
-    );
-    for (Case { task, stdout, stderr }, name) in cases.iter().zip(names(cases)) {
-        let time = task.last_result().map_or(0, |result| result.duration_us);
-        let _ = write!(
-            text,
-            "  <testcase name=\"{}\" classname=\"{}\" time=\"{}\"",
-            escaped(&name),
-            escaped(job),
-            seconds(time)
-        );
-        let reason = escaped(task.reason.as_deref().unwrap_or_default());
-        let _ = match (task.state.as_str(), task.last_result()) {
-            ("completed", _) => writeln!(text, "/>"),
-            ("failed", result) => {
-                let (kind, message) = result.map_or(("lost", "lost its worker".to_owned()), |result| {
-                    (result.outcome.as_str(), failure(&result.outcome, result.exit_code))
-                });
-                let (kind, message) = (escaped(kind), escaped(&message));
-                let item = task.item.as_ref().map(|item| format!(" ({})", escaped(item))).unwrap_or_default();
-                let _ = write!(
-                    text,
-                    "><failure type=\"{kind}\" message=\"{message}\">{}{item}: {reason}</failure>",
-                    task.id
-                );
-                for (element, output) in [("system-out", stdout), ("system-err", stderr)] {
-                    if !output.is_empty() {
-                        let _ = write!(text, "<{element}>{}</{element}>", escaped(output));
-                    }
+/// Failed, skipped if the task was cancelled or has not finished, or passed.
+fn status_of(task: &TaskStatus) -> TestCaseStatus {
+    let reason = task.reason.as_deref().unwrap_or_default();
+    match task.state.as_str() {
+        "completed" => TestCaseStatus::success(),
+        "failed" => {
+            let mut status = TestCaseStatus::non_success(NonSuccessKind::Failure);
+            match task.last_result() {
+                Some(result) => {
+                    status.set_type(&result.outcome).set_message(failure(&result.outcome, result.exit_code))
                 }
-                writeln!(text, "</testcase>")
-            }
-            (state, _) => {
-                let colon = if reason.is_empty() { "" } else { ": " };
-                writeln!(text, "><skipped message=\"{}{colon}{reason}\"/></testcase>", escaped(state))
-            }
-        };
-    }
-    text.push_str("</testsuite>\n");
-    text
-}
-
-/// Escapes text for XML. Characters that XML 1.0 forbids become a replacement character.
-fn escaped(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            '\n' | '\t' => escaped.push(letter),
-            letter if letter.is_control() || matches!(letter, '\u{fffe}' | '\u{ffff}') => {
-                escaped.push('\u{fffd}');
-            }
-            letter => escaped.push(letter),
+                None => status.set_type("lost").set_message("lost its worker"),
+            };
+            let item = task.item.as_ref().map(|item| format!(" ({item})")).unwrap_or_default();
+            status.set_description(printable(&format!("{}{item}: {reason}", task.id)));
+            status
+        }
+        state => {
+            let colon = if reason.is_empty() { "" } else { ": " };
+            let mut status = TestCaseStatus::skipped();
+            status.set_message(printable(&format!("{state}{colon}{reason}")));
+            status
         }
     }
-    escaped
+}
+
+/// One test case per task.
+fn report(job: &str, cases: &[Case]) -> Result<String, Error> {
+    let job = printable(job);
+    let mut suite = TestSuite::new(&job);
+    let mut total = Duration::ZERO;
+    for (Case { task, stdout, stderr }, name) in cases.iter().zip(names(cases)) {
+        let time = Duration::from_micros(task.last_result().map_or(0, |result| result.duration_us));
+        total = total.saturating_add(time);
+        let mut case = TestCase::new(printable(&name), status_of(task));
+        case.set_classname(&job).set_time(time);
+        if !stdout.is_empty() {
+            case.set_system_out(printable(stdout));
+        }
+        if !stderr.is_empty() {
+            case.set_system_err(printable(stderr));
+        }
+        suite.add_test_case(case);
+    }
+    suite.set_time(total);
+    let mut report = Report::new(&job);
+    report.add_test_suite(suite);
+    report.to_string().map_err(|error| Error::failed(format!("cannot create the JUnit report: {error}")))
 }
 
 #[cfg(test)]
@@ -231,20 +208,20 @@ mod tests {
                 disconnected: None,
                 usage: None,
             };
-            let stderr = if state == "failed" { "line 1\n<2>".to_owned() } else { String::new() };
+            let stderr = if state == "failed" { "line\t1\n<2>".to_owned() } else { String::new() };
             Case { task, stdout: String::new(), stderr }
         };
         let tasks = [
             task("t1", "completed", None),
-            task("t2", "failed", Some("</failure>\u{1b}&")),
+            task("t2", "failed", Some("</failure>\u{1b}[31m\0\u{ffff}&")),
             task("t3", "cancelled", Some("it waited")),
             task("t4", "completed", None),
         ];
-        let text = report("build", &tasks);
-        assert!(text.contains("tests=\"4\" failures=\"1\" errors=\"0\" skipped=\"1\""), "{text}");
-        assert!(text.contains("name=\"a&lt;b [0]\" classname=\"build\" time=\"0.000000\"/>"), "{text}");
+        let text = report("build", &tasks).unwrap();
+        assert!(text.contains("tests=\"4\" skipped=\"1\" errors=\"0\" failures=\"1\""), "{text}");
+        assert!(text.contains("name=\"a&lt;b [0]\" classname=\"build\" time=\"0.000\""), "{text}");
         assert!(text.contains("&lt;/failure&gt;\u{fffd}&amp;</failure>"), "{text}");
-        assert!(text.contains("<system-err>line 1\n&lt;2&gt;</system-err>"), "{text}");
+        assert!(text.contains("<system-err>line    1\n&lt;2&gt;</system-err>"), "{text}");
         assert!(text.contains("name=\"make test\""), "{text}");
         assert!(text.contains("<skipped message=\"cancelled: it waited\"/>"), "{text}");
         assert_eq!(text.matches("<testcase").count(), 4);
