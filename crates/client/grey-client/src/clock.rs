@@ -2,7 +2,10 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use grey_proof::{utc, utc_ms};
+use grey_proof::utc;
+use jiff::Timestamp;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 
 use crate::{harmless, units};
 
@@ -30,16 +33,20 @@ pub fn time_ms(text: &str) -> Result<u64, String> {
     time_ms_at(text, wall_ms())
 }
 
+/// A date with an optional time and offset. Without an offset it is in UTC, so it cannot name another zone.
+fn timestamp(text: &str) -> Option<Timestamp> {
+    let pieces = Pieces::parse(text.trim().trim_end_matches(" UTC")).ok()?;
+    let offset = match pieces.to_numeric_offset() {
+        Some(offset) => offset,
+        None if pieces.time_zone_annotation().is_some() => return None,
+        None => Offset::UTC,
+    };
+    offset.to_timestamp(pieces.date().to_datetime(pieces.time().unwrap_or_default())).ok()
+}
+
 fn time_ms_at(text: &str, now_ms: u64) -> Result<u64, String> {
-    let full = "0000-00-00T00:00:00.000Z";
-    if let Ok(time) = text.trim().parse::<jiff::Timestamp>() {
+    if let Some(time) = timestamp(text) {
         return Ok(u64::try_from(time.as_millisecond()).unwrap_or(0));
-    }
-    let given = text.trim().trim_end_matches(" UTC").trim_end_matches(['Z', 'z']).replace([' ', 't'], "T");
-    let is_long_enough = given.len() == 10 || given.len() >= 16;
-    let completed = full.get(given.len()..).filter(|_| is_long_enough).map(|rest| format!("{given}{rest}"));
-    if let Some(time_ms) = completed.as_deref().and_then(utc_ms) {
-        return Ok(time_ms);
     }
     let ago_ms = units::duration_ms(text).map_err(|_| {
         format!(
@@ -65,8 +72,9 @@ mod tests {
         {
             assert_eq!(time_ms(text), Ok(day_ms + 34_200_000), "{text}");
         }
+        assert_eq!(time_ms("2025-12-01T09"), Ok(day_ms + 9 * 3_600_000));
         assert_eq!(time_ms_at("24h", day_ms), Ok(day_ms - 86_400_000));
-        for text in ["2025-13-01", "yesterday", "2025-12-01T09", ""] {
+        for text in ["2025-13-01", "yesterday", "2025-12-01T09:30[Europe/Berlin]", ""] {
             assert!(time_ms(text).unwrap_err().contains("2026-12-01"), "{text}");
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use configparser::ini::{Ini, IniDefault};
 use grey_inputs::read_bounded;
 use object_store::aws::AwsCredential;
 
@@ -42,34 +43,32 @@ pub enum KeysFrom {
 /// The keys of a profile.
 type Profile = BTreeMap<String, String>;
 
-/// The section of a profile file; `None` if the text has none of the names. Indented keys below a key without a value,
-/// such as `s3 =`, have names such as `s3.endpoint_url`.
-fn section(text: &str, names: &[String]) -> Option<Profile> {
-    let mut found: Option<Profile> = None;
-    let mut is_inside = false;
-    let mut above: Option<(String, usize)> = None;
-    for line in text.trim_start_matches('\u{feff}').lines() {
-        let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
-        if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.split(']').next()) {
-            (is_inside, above) = (names.iter().any(|wanted| wanted == name.trim()), None);
-            if is_inside {
-                found.get_or_insert_default();
+/// The sections of a profile file by their names. Indented keys below a key without a value, such as `s3 =`, have names
+/// such as `s3.endpoint_url`.
+fn sections(text: &str) -> Result<BTreeMap<String, Profile>, String> {
+    let mut rules = IniDefault::default();
+    rules.default_section = String::new();
+    rules.case_sensitive = true;
+    rules.multiline = true;
+    // The command of `credential_process` can have `;` and `#`.
+    rules.enable_inline_comments = false;
+    let read = |text: &str| Ini::new_from_defaults(rules.clone()).read(text.to_owned());
+    let mut sections = BTreeMap::new();
+    for (name, keys) in read(text)? {
+        let mut profile = Profile::new();
+        for (key, value) in keys {
+            let value = value.unwrap_or_default();
+            if !value.starts_with(['\r', '\n']) {
+                profile.insert(key.to_ascii_lowercase(), value);
+                continue;
             }
-        } else if let (true, Some((key, value))) =
-            (is_inside && !line.starts_with(['#', ';']), line.split_once('='))
-        {
-            let (key, value) = (key.trim().to_ascii_lowercase(), value.trim());
-            let key = match above.as_ref().filter(|(_, outer_indent)| indent > *outer_indent) {
-                Some((outer, _)) => format!("{outer}.{key}"),
-                None => {
-                    above = value.is_empty().then(|| (key.clone(), indent));
-                    key
-                }
-            };
-            found.get_or_insert_default().entry(key).or_insert_with(|| value.to_owned());
+            for (inner, value) in read(&value)?.into_values().flatten() {
+                profile.insert(format!("{key}.{inner}").to_ascii_lowercase(), value.unwrap_or_default());
+            }
         }
+        sections.insert(name, profile);
     }
-    found
+    Ok(sections)
 }
 
 /// The profile from both files, with the keys of the section `services` that it names. A missing file has none.
@@ -77,14 +76,17 @@ fn profile(variable: &impl Fn(&str) -> Option<String>) -> Result<Profile, Error>
     let place = |set: &str, usual: &str| {
         variable(set).map(PathBuf::from).or_else(|| home().map(|home| home.join(".aws").join(usual)))
     };
-    let mut texts = Vec::new();
+    let mut files = Vec::new();
     for path in [place("AWS_SHARED_CREDENTIALS_FILE", "credentials"), place("AWS_CONFIG_FILE", "config")] {
         let Some(path) = path.filter(|path| path.exists()) else { continue };
-        texts.push(String::from_utf8_lossy(&read_bounded(&path, MAX_FILE_BYTES)?).into_owned());
+        let invalid = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
+        let bytes = read_bounded(&path, MAX_FILE_BYTES)?;
+        let text = grey_io::text::decode(bytes).map_err(|error| invalid(error.to_string()))?;
+        files.push(sections(&text).map_err(invalid)?);
     }
     // The keys of the first file count.
     let merged = |names: &[String]| {
-        let found = texts.iter().filter_map(|text| section(text, names));
+        let found = files.iter().flat_map(|file| names.iter().filter_map(|name| file.get(name).cloned()));
         found.reduce(|first, second| second.into_iter().chain(first).collect())
     };
     let named = variable("AWS_PROFILE");
@@ -281,6 +283,16 @@ mod tests {
         assert!(read("lost").err().unwrap().message.contains("[services absent]"));
         let error = settings(directory.path(), &[("AWS_PROFILE", "sso")]).err().unwrap();
         assert!(error.hint.unwrap().contains("aws configure export-credentials"));
+    }
+
+    #[test]
+    fn profile_file_is_read_as_the_aws_tools_read_it() {
+        let text =
+            "# mine\r\n[profile Lab] ; note\r\n  Region = r\r\n  credential_process = get --id a#b; true\r\n";
+        let expected = [("credential_process", "get --id a#b; true"), ("region", "r")];
+        let expected = Profile::from(expected.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        assert_eq!(sections(text).unwrap()["profile Lab"], expected);
+        assert!(sections("[default]\n[lab\n").unwrap_err().starts_with("line 2"));
     }
 
     #[test]
