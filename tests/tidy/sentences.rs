@@ -7,25 +7,20 @@ use std::path::PathBuf;
 use super::shells::production;
 use super::{files, is_test, root, sources};
 
-/// The only modules that find facts in Grey's sentences, for released peers and log entries.
-const OF_RELEASES: [&str; 4] = [
-    "clients/go/released.go",
-    "clients/python/src/grey/released.py",
-    "crates/formats/grey-api/src/released.rs",
+/// The only modules that find facts in Grey's sentences, for stored results and log entries.
+const OF_RELEASES: [&str; 2] = [
+    "crates/server/grey-server/src/views/results/notes.rs",
     "crates/core/grey-core/src/legacy/sentences.rs",
 ];
 /// Files that search the message of a foreign program, or only reword one.
-const OF_OTHERS: [&str; 13] = [
+const OF_OTHERS: [&str; 11] = [
     // Errors of the parsers of TOML, YAML and JSON.
     "crates/base/grey-document/src/settings.rs",
     "crates/base/grey-document/src/syntax.rs",
     "crates/server/grey-http/src/reply.rs",
     "crates/client/grey-taskfile/src/job/line.rs",
-    // An error of the library for object storage.
-    "crates/client/grey-client/src/files/object_storage/bucket.rs",
     // An error of an identity provider, and the signed part of its token.
     "crates/client/grey-client/src/login/provider.rs",
-    "crates/client/grey-client/src/login/device.rs",
     "crates/server/grey-server/src/oidc/mod.rs",
     "crates/server/grey-server/src/oidc/token.rs",
     // The name of a field gives way to its key or flag. A test compares messages.

@@ -16,6 +16,27 @@ const REGISTRY_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for a request to object storage with its whole piece. The library's 30 s would need a link of 4.5 Mbit/s.
 pub const OBJECT_TIMEOUT: Duration = Duration::from_secs(300);
 
+type Cause = dyn core::error::Error + 'static;
+
+/// An error and its causes, from the outermost on.
+pub(crate) fn causes(error: &Cause) -> impl Iterator<Item = &Cause> {
+    core::iter::successors(Some(error), |cause| match cause.downcast_ref::<std::io::Error>() {
+        // Its `source` skips the error that it wraps.
+        Some(wrapper) => wrapper.get_ref().map(|inner| inner as &Cause),
+        None => (*cause).source(),
+    })
+}
+
+/// The first cause of a type.
+pub(crate) fn cause_of<T: core::error::Error + 'static>(error: &Cause) -> Option<&T> {
+    causes(error).find_map(|cause| cause.downcast_ref())
+}
+
+/// The text of the innermost cause. The outer ones only name the request.
+pub(crate) fn root_cause(error: &Cause) -> String {
+    causes(error).last().unwrap_or(error).to_string()
+}
+
 fn builder() -> ClientBuilder {
     Client::builder().user_agent(concat!("grey/", env!("CARGO_PKG_VERSION")))
 }
@@ -35,4 +56,20 @@ pub fn registry(is_loopback: bool) -> reqwest::Result<Client> {
 /// The options for object storage, whose library builds the client itself.
 pub fn object_storage() -> ClientOptions {
     ClientOptions::new().with_timeout(OBJECT_TIMEOUT)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn cause_is_found_inside_of_nested_io_errors() {
+        // The libraries for HTTP and TLS wrap it so.
+        let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
+        let error = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, untrusted.clone()));
+        assert_eq!(cause_of(&error), Some(&untrusted));
+        assert_eq!(root_cause(&error), untrusted.to_string());
+    }
 }

@@ -49,15 +49,14 @@ impl Seconds {
 /// define it, so other providers get none.
 async fn begin_device(provider: &ProviderClient, endpoint: &str) -> Result<(Device, Option<String>), Error> {
     let form = form_encoded(&[("client_id", &provider.client_id), ("scope", &login_scope(&provider.scopes))]);
-    match provider.post(endpoint, &form).await {
-        Err(error) if error.message.contains("code_challenge") => {
-            let verifier = format!("{}{}", fresh_key()?, fresh_key()?);
-            let challenge = code_challenge(&verifier);
-            let pkce = form_encoded(&[("code_challenge", &challenge), ("code_challenge_method", "S256")]);
-            Ok((provider.post(endpoint, &format!("{form}&{pkce}")).await?, Some(verifier)))
-        }
-        begun => Ok((begun?, None)),
+    let answer = provider.send(endpoint, &form).await?;
+    if !answer.refusal().is_some_and(|refusal| refusal.names_parameter("code_challenge")) {
+        return Ok((answer.document()?, None));
     }
+    let verifier = format!("{}{}", fresh_key()?, fresh_key()?);
+    let challenge = code_challenge(&verifier);
+    let pkce = form_encoded(&[("code_challenge", &challenge), ("code_challenge_method", "S256")]);
+    Ok((provider.post(endpoint, &format!("{form}&{pkce}")).await?, Some(verifier)))
 }
 
 /// Lets a person log in with any browser.

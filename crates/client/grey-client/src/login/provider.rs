@@ -1,6 +1,7 @@
 //! Requests to an identity provider (OpenID Connect).
 
 use grey_api::{LoginProvider, LoginRequest, client_authorization, form_encoded};
+use rustls::CertificateError;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -30,6 +31,11 @@ pub struct Tokens {
 }
 
 impl Tokens {
+    /// Whether the provider's refusal is about a parameter. OAuth has no member for that, only the description.
+    pub fn names_parameter(&self, name: &str) -> bool {
+        [&self.error, &self.error_description].into_iter().flatten().any(|message| message.contains(name))
+    }
+
     /// The error for an answer without an ID token.
     pub fn refusal(&self) -> Error {
         let mut error = refused(self.error.as_deref());
@@ -37,7 +43,7 @@ impl Tokens {
             let shown: String = harmless(description).chars().take(DESCRIPTION_CHARACTERS).collect();
             error.message = format!("{}: {shown}", error.message);
         }
-        if self.error.as_deref() == Some("invalid_client") || error.message.contains("client_secret") {
+        if self.error.as_deref() == Some("invalid_client") || self.names_parameter("client_secret") {
             return error.hint("an operator can give the command line its own client: `cli_client_id`, and `cli_client_secret`");
         }
         error
@@ -49,22 +55,22 @@ fn no_answer(error: reqwest::Error) -> Error {
     // The path and the query of a request can have a secret.
     let at = error.url().map(|url| format!(" at {}", url.origin().ascii_serialization())).unwrap_or_default();
     let error = error.without_url();
-    let causes = core::iter::successors(Some(&error as &dyn core::error::Error), |cause| cause.source());
-    let cause = causes.last().map(ToString::to_string).unwrap_or_default();
-    let failed = Error::failed(format!("the identity provider{at} does not answer: {}", harmless(&cause)));
-    match cause.contains("UnknownIssuer") {
-        true => failed.hint("SSL_CERT_FILE must name a PEM file with the root certificate of the provider"),
-        false => failed,
+    let cause = harmless(&outside::root_cause(&error));
+    let failed = Error::failed(format!("the identity provider{at} does not answer: {cause}"));
+    if let Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) =
+        outside::cause_of(&error)
+    {
+        return failed.hint("SSL_CERT_FILE must name a PEM file with the root certificate of the provider");
     }
+    failed
 }
 
 /// Sends a request and reads a JSON document. Answers with an error are documents, too.
 pub async fn answer<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, Error> {
-    document(sent(request).await?)
+    sent(request).await?.document()
 }
 
-/// The status and the body of the answer to a request.
-async fn sent(request: reqwest::RequestBuilder) -> Result<(reqwest::StatusCode, Vec<u8>), Error> {
+async fn sent(request: reqwest::RequestBuilder) -> Result<Answer, Error> {
     let mut response = request.header("accept", "application/json").send().await.map_err(no_answer)?;
     let status = response.status();
     let mut body = Vec::new();
@@ -74,24 +80,40 @@ async fn sent(request: reqwest::RequestBuilder) -> Result<(reqwest::StatusCode, 
             return Err(Error::failed("the identity provider's answer is too long"));
         }
     }
-    Ok((status, body))
+    Ok(Answer { status, body })
 }
 
-fn document<T: DeserializeOwned>((status, body): (reqwest::StatusCode, Vec<u8>)) -> Result<T, Error> {
-    // Every endpoint describes its errors as the one for tokens does (RFC 6749, section 5.2).
-    serde_json::from_slice(&body).map_err(|error| match serde_json::from_slice::<Tokens>(&body) {
-        Ok(answer) if answer.error.is_some() => answer.refusal(),
-        _ if [401, 403].contains(&status.as_u16()) => {
-            Error::failed(format!("the identity provider refused the credentials of the request: {status}"))
-        }
-        _ if error.is_data() => {
-            let shown: String = harmless(&error.to_string()).chars().take(DESCRIPTION_CHARACTERS).collect();
-            Error::failed(format!(
-                "the identity provider answered {status}, in another form than expected: {shown}"
-            ))
-        }
-        _ => Error::failed(format!("the identity provider answered {status}, and nothing that can be read")),
-    })
+/// The answer of a provider to a request.
+pub struct Answer {
+    status: reqwest::StatusCode,
+    body: Vec<u8>,
+}
+
+impl Answer {
+    /// Every endpoint describes its errors as the one for tokens does (RFC 6749, section 5.2).
+    pub fn refusal(&self) -> Option<Tokens> {
+        serde_json::from_slice::<Tokens>(&self.body).ok().filter(|answer| answer.error.is_some())
+    }
+
+    pub fn document<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        let status = self.status;
+        serde_json::from_slice(&self.body).map_err(|error| match self.refusal() {
+            Some(answer) => answer.refusal(),
+            _ if [401, 403].contains(&status.as_u16()) => Error::failed(format!(
+                "the identity provider refused the credentials of the request: {status}"
+            )),
+            _ if error.is_data() => {
+                let shown: String =
+                    harmless(&error.to_string()).chars().take(DESCRIPTION_CHARACTERS).collect();
+                Error::failed(format!(
+                    "the identity provider answered {status}, in another form than expected: {shown}"
+                ))
+            }
+            _ => Error::failed(format!(
+                "the identity provider answered {status}, and nothing that can be read"
+            )),
+        })
+    }
 }
 
 /// An error with the reason of a provider.
@@ -140,17 +162,21 @@ impl ProviderClient {
 
     /// Sends a form to an endpoint, with the client's secret if it has one.
     pub async fn post<T: DeserializeOwned>(&self, url: &str, form: &str) -> Result<T, Error> {
+        self.send(url, form).await?.document()
+    }
+
+    /// Like [`ProviderClient::post`], for a caller that reads refusals itself.
+    pub async fn send(&self, url: &str, form: &str) -> Result<Answer, Error> {
         let request = || self.client.post(url).header("content-type", "application/x-www-form-urlencoded");
-        let Some(secret) = &self.client_secret else { return answer(request().body(form.to_owned())).await };
+        let Some(secret) = &self.client_secret else { return sent(request().body(form.to_owned())).await };
         let first =
             sent(request().body(format!("{form}&{}", form_encoded(&[("client_secret", secret)])))).await?;
         // A client is registered for one way of sending its secret, and no document tells which.
-        let error = serde_json::from_slice::<Tokens>(&first.1).ok().and_then(|tokens| tokens.error);
-        if error.as_deref() != Some("invalid_client") {
-            return document(first);
+        if first.refusal().and_then(|refusal| refusal.error).as_deref() != Some("invalid_client") {
+            return Ok(first);
         }
         let credentials = client_authorization(&self.client_id, secret);
-        answer(request().header("authorization", credentials).body(form.to_owned())).await
+        sent(request().header("authorization", credentials).body(form.to_owned())).await
     }
 
     /// The request for a token of the cluster, from the provider's tokens.

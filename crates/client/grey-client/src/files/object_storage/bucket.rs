@@ -8,11 +8,13 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use grey_document::Location;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, Checksum};
+use object_store::client::HttpError;
 use object_store::path::Path;
 use object_store::{
     Error as StoreError, GetOptions, GetRange, ObjectMeta, ObjectStore, RetryConfig, StaticCredentialProvider,
 };
 
+use super::refusal::{Refusal, TypedRefusals};
 use super::settings::{KeysFrom, Settings};
 use super::upload::Parts;
 use crate::error::Error;
@@ -51,57 +53,64 @@ fn with_checksums(builder: AmazonS3Builder) -> AmazonS3Builder {
     if is_aws { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder }
 }
 
-/// The text of an XML element in a server's answer.
-fn element<'a>(answer: &'a str, name: &str) -> Option<&'a str> {
-    let (_, rest) = answer.split_once(&format!("<{name}>"))?;
-    rest.split_once('<').map(|(text, _)| text)
+fn shown(text: &str) -> String {
+    harmless(text).chars().take(MESSAGE_CHARACTERS).collect()
 }
 
-/// The last part of the library's message, which has the cause, or the server's own words.
-fn reason(text: &str) -> String {
-    let cause = text.rsplit_once(" - ").map_or(text, |(_, cause)| cause);
-    match element(text, "Message") {
-        Some(message) => harmless(message).chars().take(MESSAGE_CHARACTERS).collect(),
-        None if cause.contains("error sending request") => "no server answers there".to_owned(),
-        None => harmless(cause).chars().take(MESSAGE_CHARACTERS).collect(),
-    }
+fn is_missing(error: &StoreError) -> bool {
+    Refusal::of(error).is_some_and(|refusal| refusal.status == 404)
+}
+
+fn lacks_bucket(error: &StoreError) -> bool {
+    Refusal::of(error).is_some_and(Refusal::lacks_bucket)
 }
 
 /// An error of the server or on the way to it, for users.
 fn refused(location: &Location, action: &str, error: &StoreError) -> Error {
-    let text = error.to_string();
-    let code = element(&text, "Code").unwrap_or_default();
+    const CHECK_URL: &str = "try again, or check the server's URL: AWS_ENDPOINT_URL and AWS_REGION";
     let said = |reason: &str| format!("cannot {action} {location}: {reason}");
-    match error {
-        _ if code == "NoSuchBucket" => {
+    if let StoreError::InvalidPath { source } = error {
+        return Error::usage(said(&harmless(&source.to_string()))).hint(
+            "a key with `//`, `.` or `..` parts or control characters is no path of a file; rename that object",
+        );
+    }
+    let Some(refusal) = Refusal::of(error) else {
+        let cause = shown(&outside::root_cause(error));
+        let reason = match outside::cause_of::<HttpError>(error) {
+            Some(_) => format!("no server answers there ({cause})"),
+            None => cause,
+        };
+        return Error::failed(said(&reason)).hint(CHECK_URL);
+    };
+    let reason = refusal.message.as_deref().map_or_else(|| refusal.to_string(), shown);
+    match refusal.status.as_u16() {
+        _ if refusal.lacks_bucket() => {
             Error::usage(said(&format!("there is no bucket `{}`", location.bucket)))
                 .hint("AWS_ENDPOINT_URL and AWS_REGION decide where Grey looks for it")
         }
-        StoreError::NotFound { .. } => Error::usage(said("there is no such object")),
-        StoreError::PermissionDenied { .. } | StoreError::Unauthenticated { .. } => {
-            let code = if code.is_empty() { String::new() } else { format!(" ({})", harmless(code)) };
+        404 => Error::usage(said("there is no such object")),
+        401 | 403 => {
+            let code = refusal.code.as_ref().map(|code| format!(" ({})", shown(code))).unwrap_or_default();
             Error::failed(said(&format!("the server refuses access{code}")))
                 .hint("check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and the rights of this key")
         }
-        StoreError::InvalidPath { source } => Error::usage(said(&harmless(&source.to_string())))
-            .hint("a key with `//`, `.` or `..` parts or control characters is no path of a file; rename that object"),
-        StoreError::Precondition { .. } => {
-            Error::failed(said("it changed while it was read")).hint("run the command again")
-        }
-        _ => Error::failed(said(&reason(&text))).hint(if text.contains("status code: 5") {
-            "the server is in trouble; try again later"
-        } else if text.contains("status code: 400") {
-            "check AWS_REGION, and renew AWS_SESSION_TOKEN if it has expired"
-        } else {
-            "try again, or check the server's URL: AWS_ENDPOINT_URL and AWS_REGION"
-        }),
+        412 => Error::failed(said("it changed while it was read")).hint("run the command again"),
+        400 => Error::failed(said(&reason))
+            .hint("check AWS_REGION, and renew AWS_SESSION_TOKEN if it has expired"),
+        500.. => Error::failed(said(&reason)).hint("the server is in trouble; try again later"),
+        _ => Error::failed(said(&reason)).hint(CHECK_URL),
     }
 }
 
 impl Bucket {
     /// The bucket of a location, with the settings of the environment. Sends nothing.
     pub fn open(location: &Location) -> Result<Bucket, Error> {
-        let store = with_checksums(Bucket::access(location, Settings::read(KeysFrom::Profile)?)).build();
+        Bucket::with_settings(location, Settings::read(KeysFrom::Profile)?)
+    }
+
+    fn with_settings(location: &Location, settings: Settings) -> Result<Bucket, Error> {
+        let store =
+            with_checksums(Bucket::access(location, settings)).with_http_connector(TypedRefusals).build();
         let store = store.map_err(|error| refused(location, "use", &error))?;
         Ok(Bucket { store: Arc::new(store) })
     }
@@ -142,7 +151,7 @@ impl Bucket {
             Ok(found) => return Ok(found.meta),
             Err(error) => error,
         };
-        if let StoreError::NotFound { .. } = error {
+        if is_missing(&error) {
             // The answer to this request has no body, so another one finds the cause.
             let prefix = location.below("");
             match self.store.list(Some(&parsed(location)?)).next().await {
@@ -150,7 +159,7 @@ impl Bucket {
                     return Err(refused(location, "read", &error)
                         .hint(format!("for all objects below this prefix, write {prefix}")));
                 }
-                Some(Err(cause)) if cause.to_string().contains("NoSuchBucket") => {
+                Some(Err(cause)) if lacks_bucket(&cause) => {
                     return Err(refused(location, "read", &cause));
                 }
                 _ => {}
@@ -217,7 +226,7 @@ impl Bucket {
     async fn is_marker(&self, path: &Path) -> Result<bool, StoreError> {
         match self.store.get_opts(path, GetOptions { head: true, ..GetOptions::default() }).await {
             Ok(_) => Ok(false),
-            Err(StoreError::NotFound { .. }) => Ok(true),
+            Err(error) if is_missing(&error) => Ok(true),
             Err(error) => Err(error),
         }
     }
@@ -225,9 +234,7 @@ impl Bucket {
     /// Refuses a missing bucket. Another error may concern only this request, and not those that write.
     pub async fn check(&self, prefix: &Location) -> Result<(), Error> {
         match self.store.list(Some(&parsed(prefix)?)).next().await {
-            Some(Err(error)) if error.to_string().contains("NoSuchBucket") => {
-                Err(refused(prefix, "write", &error))
-            }
+            Some(Err(error)) if lacks_bucket(&error) => Err(refused(prefix, "write", &error)),
             _ => Ok(()),
         }
     }
@@ -261,6 +268,50 @@ impl Upload {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The error of a listing at a server that answers each request so, and the number of requests.
+    async fn listed(status: u16, code: &'static str) -> (Error, usize) {
+        use std::io::{BufRead, BufReader, Write};
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));
+        let (sender, requests) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            for client in listener.incoming() {
+                let mut client = client.unwrap();
+                BufReader::new(&client).lines().find(|line| line.as_ref().unwrap().is_empty());
+                sender.send(()).unwrap();
+                let body = format!("<Error><Code>{code}</Code><Message>its words</Message></Error>");
+                write!(client, "HTTP/1.1 {status} No\r\nConnection: close\r\n\r\n{body}").unwrap();
+            }
+        });
+        let settings = Settings {
+            credential: None,
+            process: None,
+            is_unsigned: true,
+            region: None,
+            endpoint,
+            allow_http: true,
+        };
+        // A key that looks like an error code must not change the message.
+        let location = Location { bucket: "data".to_owned(), key: "NoSuchBucket/".to_owned() };
+        let error = Bucket::with_settings(&location, settings).unwrap().list(&location, 1).await.unwrap_err();
+        (error, requests.try_iter().count())
+    }
+
+    #[tokio::test]
+    async fn refusal_is_explained_by_its_status_and_code_and_retried_if_it_may_pass() {
+        for (status, code, reason, hint, requests) in [
+            (404, "NoSuchBucket", "there is no bucket `data`", "AWS_ENDPOINT_URL", 1),
+            (403, "AccessDenied", "the server refuses access (AccessDenied)", "AWS_ACCESS_KEY_ID", 1),
+            (400, "ExpiredToken", "its words", "AWS_SESSION_TOKEN", 1),
+            (503, "SlowDown", "its words", "try again later", 1 + MAX_RETRIES),
+        ] {
+            let (error, sent) = listed(status, code).await;
+            assert_eq!(error.message, format!("cannot list s3://data/NoSuchBucket/: {reason}"));
+            assert!(error.hint.unwrap().contains(hint), "{status}");
+            assert_eq!(sent, requests, "{status}");
+        }
+    }
 
     #[test]
     fn uploads_to_aws_have_a_checksum() {

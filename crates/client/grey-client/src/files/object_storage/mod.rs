@@ -3,6 +3,7 @@
 
 mod bucket;
 mod inputs;
+mod refusal;
 pub mod settings;
 mod upload;
 
