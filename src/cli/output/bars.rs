@@ -1,6 +1,9 @@
 //! Progress bars as lines of text that fit a terminal.
 
 use grey_client::Bar;
+use unicode_width::UnicodeWidthStr;
+
+use super::width::{padded, shortened};
 
 /// The most bars at once, also in a high terminal.
 const MAX_BARS: usize = 12;
@@ -8,14 +11,6 @@ const MAX_LABEL_WIDTH: usize = 24;
 /// A bar shrinks to this width before its text is cut.
 const MIN_BAR_WIDTH: usize = 6;
 const MAX_BAR_WIDTH: usize = 24;
-
-/// A text of at most `width` characters, with a mark if it goes on.
-pub fn shortened(text: &str, width: usize) -> String {
-    if text.chars().count() <= width {
-        return text.to_owned();
-    }
-    text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
-}
 
 /// A line for each bar, and one for a footer. Of too many bars, those in progress are shown first, then the next ones.
 pub fn bar_lines(bars: &[Bar], footer: &str, (columns, rows): (usize, usize)) -> Vec<String> {
@@ -26,8 +21,7 @@ pub fn bar_lines(bars: &[Bar], footer: &str, (columns, rows): (usize, usize)) ->
     shown.sort_by_key(|(_, bar)| (bar.done >= bar.total, bar.done == 0));
     let hidden = shown.split_off(rows.saturating_sub(3).clamp(1, MAX_BARS).min(bars.len()));
     shown.sort_by_key(|(place, _)| *place);
-    let widest =
-        |of: fn(&Bar) -> &str| shown.iter().map(|(_, bar)| of(bar).chars().count()).max().unwrap_or(0);
+    let widest = |of: fn(&Bar) -> &str| shown.iter().map(|(_, bar)| of(bar).width()).max().unwrap_or(0);
     let label_width = widest(|bar| &bar.label).min(MAX_LABEL_WIDTH).min(columns / 4);
     let width =
         columns.saturating_sub(label_width + widest(|bar| &bar.text) + 5).clamp(MIN_BAR_WIDTH, MAX_BAR_WIDTH);
@@ -35,7 +29,8 @@ pub fn bar_lines(bars: &[Bar], footer: &str, (columns, rows): (usize, usize)) ->
         // Rounding down keeps a bar from looking full before the work is done.
         let filled = u128::from(bar.done.min(bar.total)) * width as u128 / u128::from(bar.total.max(1));
         let filled = "#".repeat(usize::try_from(filled).unwrap_or(width));
-        format!("{:label_width$} [{filled:.<width$}] {}", shortened(&bar.label, label_width), bar.text)
+        let label = padded(&shortened(&bar.label, label_width), label_width);
+        format!("{label} [{filled:.<width$}] {}", bar.text)
     };
     let mut lines: Vec<String> = shown.iter().map(line).collect();
     if !hidden.is_empty() {

@@ -4,8 +4,8 @@ use grey_api::JobStatus;
 use grey_client::waiting::job::{STOPPING, is_stopping};
 use grey_client::{Reporter, harmless, units};
 
-use super::bars::shortened;
 use super::streams::{Output, table};
+use super::width::shortened;
 
 /// The most characters of a command in a table that is not wide.
 const COMMAND_WIDTH: usize = 40;

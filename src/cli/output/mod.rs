@@ -9,5 +9,6 @@ pub mod paging;
 pub mod result_table;
 mod streams;
 mod transcript;
+pub mod width;
 
 pub use streams::*;

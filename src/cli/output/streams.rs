@@ -11,8 +11,10 @@ use grey_client::error::Error;
 use grey_client::system::{is_in_foreground, takes_escape_codes, window_size};
 use grey_client::{Bar, Listener, Notice, Reporter, Severity, harmless};
 use serde::Serialize;
+use unicode_width::UnicodeWidthStr;
 
 use super::bars::bar_lines;
+use super::width::{padded, shortened};
 
 /// Time after which a failing request is reported to programs and log files.
 const REMARK_AFTER: Duration = Duration::from_secs(5);
@@ -411,12 +413,7 @@ fn columns() -> usize {
 
 /// Cuts a text to one line of a terminal with so many columns, 0 if unknown. `show_progress` counts its lines.
 fn cut(text: &str, columns: usize) -> String {
-    if columns == 0 || text.chars().count() < columns {
-        return text.to_owned();
-    }
-    let mut short: String = text.chars().take(columns.saturating_sub(2)).collect();
-    short.push('…');
-    short
+    if columns == 0 { text.to_owned() } else { shortened(text, columns - 1) }
 }
 
 /// One line for a delayed request: the server's address, its last message and the waiting time. Cuts the
@@ -426,12 +423,12 @@ fn waits(delay: &SlowResponse, columns: usize) -> String {
     let Some(said) = &delay.said else { return format!("no answer yet from {address} ({waited_s} s)") };
     let (begin, said) = (format!("still waiting for {address}"), harmless(said));
     let tried_for_s = delay.tried_for.map_or(0, |tried_for| tried_for.as_secs());
-    let left = |end: &str| columns.saturating_sub(format!("{begin}: {end}").chars().count());
+    let left = |end: &str| columns.saturating_sub(format!("{begin}: {end}").width());
     let (long, short) = (
         format!("; trying again ({waited_s} s, until {tried_for_s} s)"),
         format!(" ({waited_s} of {tried_for_s} s)"),
     );
-    let end = if columns == 0 || left(&long) > said.chars().count() { long } else { short };
+    let end = if columns == 0 || left(&long) > said.width() { long } else { short };
     let said = if columns == 0 { said } else { cut(&said, left(&end).max(1)) };
     format!("{begin}: {said}{end}")
 }
@@ -453,12 +450,12 @@ pub fn table_part(widths: &mut Vec<usize>, header: &[&str], rows: &[Vec<String>]
     let lines = || (!head.is_empty()).then_some(&head).into_iter().chain(rows);
     for row in lines() {
         for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
+            *width = (*width).max(cell.width());
         }
     }
     let mut text = String::new();
     for row in lines() {
-        let cells = row.iter().zip(&*widths).map(|(cell, width)| format!("{cell:width$}"));
+        let cells = row.iter().zip(&*widths).map(|(cell, width)| padded(cell, *width));
         let line: Vec<String> = cells.collect();
         text.push_str(line.join("  ").trim_end());
         text.push('\n');
@@ -500,6 +497,12 @@ mod tests {
         for formula in ["-1+2", "=1", "+A1", "-E1", "--1", "-", "@1", "\t1", "-1%+A1", "-info()"] {
             assert_eq!(csv_cell(formula), format!("'{formula}"));
         }
+    }
+
+    #[test]
+    fn table_aligns_wide_and_combining_characters() {
+        let rows = ["学習", "cafe\u{301}", "train"].map(|name| vec![name.to_owned(), "j1".to_owned()]);
+        assert_eq!(table(&["NAME", "JOB"], &rows), "NAME   JOB\n学習   j1\ncafe\u{301}   j1\ntrain  j1\n");
     }
 
     #[test]

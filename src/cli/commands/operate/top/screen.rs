@@ -4,12 +4,14 @@ use grey_api::EqualWorkers;
 use grey_client::clock::minute;
 use grey_client::harmless;
 use grey_client::units::{shown_cores, shown_size, shown_time};
+use unicode_width::UnicodeWidthStr;
 
 use super::snapshot::{
     ClusterView, JOBS_SHOWN, JobView, Load, MAX_JOBS_COUNTED, NodeView, Snapshot, TaskView, TenantView,
     permille,
 };
 use crate::cli::output::table;
+use crate::cli::output::width::{clipped, shortened};
 
 /// Number of digits of the cluster's identity in the view, enough to identify it.
 const SHOWN_DIGITS: usize = 12;
@@ -23,7 +25,7 @@ pub struct Size {
     pub lines: usize,
 }
 
-/// The most characters of a name in a view of limited width.
+/// The most columns of a name in a view of limited width.
 const NAME_WIDTH: usize = 20;
 
 /// A share as a percentage, with a bar where there is room. Above 100 %, the bar is full.
@@ -161,17 +163,14 @@ fn tasks(tasks: &[TaskView]) -> Vec<String> {
 /// A name, cut if the width is limited.
 fn name(name: &str, is_limited: bool) -> String {
     let name = harmless(name);
-    if !is_limited || name.chars().count() <= NAME_WIDTH {
-        return name;
-    }
-    name.chars().take(NAME_WIDTH - 1).chain(['…']).collect()
+    if is_limited { shortened(&name, NAME_WIDTH) } else { name }
 }
 
 /// A table in its full form, or in its short one if that is too wide.
 fn fitting(size: Option<Size>, table: impl Fn(bool, bool) -> Vec<String>) -> Vec<String> {
     let Some(size) = size else { return table(true, false) };
     let wide = table(true, true);
-    let fits = wide.iter().all(|line| line.chars().count() <= size.columns);
+    let fits = wide.iter().all(|line| line.width() <= size.columns);
     if fits { wide } else { table(false, true) }
 }
 
@@ -292,7 +291,9 @@ pub fn screen(snapshot: &Snapshot, size: Option<Size>, note: Option<&str>) -> St
     }
     if let Some(size) = size {
         all.truncate(size.lines);
-        all.iter_mut().for_each(|line| *line = line.chars().take(size.columns).collect());
+        for line in &mut all {
+            line.truncate(clipped(line, size.columns).len());
+        }
     }
     let mut text = all.join("\n");
     text.push('\n');
