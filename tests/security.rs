@@ -234,7 +234,11 @@ fn trust_policy_is_removed_only_on_request() {
     let without_settings = [&b"# a comment\n"[..], b"[software]\n[tcb]\n", b"[tcb]\ngrace_days = 0\n"];
     for content in BLANK_FILES.into_iter().chain(without_settings) {
         let refused = set(content);
-        assert!(refused.status == 3 && refused.errors.contains("sets nothing"), "{content:?}: {}", refused.errors);
+        assert!(
+            refused.status == 3 && refused.errors.contains("sets nothing"),
+            "{content:?}: {}",
+            refused.errors
+        );
         assert_eq!(cluster.grey(&["trust", "policy", "check", file.to_str().unwrap()]).status, 1);
     }
     assert_eq!(show(), strict);

@@ -90,7 +90,11 @@ fn refusal_has_its_facts() {
         ("GET /v1/tasks/t1/logs", "", json!({ "reason": "content_deleted" })),
         ("GET /v1/later", "", json!({ "reason": "unknown_endpoint" })),
         ("GET /v1/jobs?later=1", "", json!({ "reason": "unknown_parameter" })),
-        ("POST /v1/jobs", r#"{"tasks": [{"later": 1}]}"#, json!({ "reason": "unknown_field", "field": "tasks[0].later" })),
+        (
+            "POST /v1/jobs",
+            r#"{"tasks": [{"later": 1}]}"#,
+            json!({ "reason": "unknown_field", "field": "tasks[0].later" }),
+        ),
         ("POST /v1/tasks", "{}\n{\"later\": 1}\n", json!({ "reason": "unknown_field", "line": 2 })),
     ] {
         let sent = refusal(&home, request, body);

@@ -8,10 +8,8 @@ use super::shells::production;
 use super::{files, is_test, root, sources};
 
 /// The only modules that find facts in Grey's sentences, for stored results and log entries.
-const OF_RELEASES: [&str; 2] = [
-    "crates/server/grey-server/src/views/results/notes.rs",
-    "crates/core/grey-core/src/legacy/sentences.rs",
-];
+const OF_RELEASES: [&str; 2] =
+    ["crates/server/grey-server/src/views/results/notes.rs", "crates/core/grey-core/src/legacy/sentences.rs"];
 /// Files that search the message of a foreign program, or only reword one.
 const OF_OTHERS: [&str; 11] = [
     // Errors of the parsers of TOML, YAML and JSON.

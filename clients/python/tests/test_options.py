@@ -14,7 +14,9 @@ from grey import options, types
 from grey.task_options import TASK_MEMBERS
 
 # The tests of task files read the same cases.
-UNITS = json.loads((Path(__file__).parents[3] / "crates/client/grey-taskfile/tests/units.json").read_text(encoding="utf-8"))
+UNITS = json.loads(
+    (Path(__file__).parents[3] / "crates/client/grey-taskfile/tests/units.json").read_text(encoding="utf-8")
+)
 # The executor sets these members itself, or they make no sense for a call.
 WITHOUT_OPTION = {
     "after",

@@ -214,7 +214,8 @@ pub(crate) async fn show(
         waits(&session, &job),
         shown(&session, &job),
     )?;
-    let contradicted = session.call(calls::list_contradictions(id_of_job).limit(CONTRADICTIONS_SHOWN)).await?;
+    let contradicted =
+        session.call(calls::list_contradictions(id_of_job).limit(CONTRADICTIONS_SHOWN)).await?;
     let over_time = session.call(calls::get_job_progress(id_of_job)).await?;
     let timeline = session.call(calls::get_job_timeline(id_of_job)).await?;
     let (icon, state) = state_of(&job);

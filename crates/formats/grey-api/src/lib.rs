@@ -75,8 +75,8 @@ pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
 pub use types::entering::EnteringSetting;
 pub use types::jobs::cache::{
-    CacheLookups, CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ReadPath,
-    TaskReads, UnprovedRequest, UnprovedResult,
+    CacheLookups, CacheSettings, DryRun, DryRunRequest, DryRunStage, JobCache, ReadPath, TaskReads,
+    UnprovedRequest, UnprovedResult,
 };
 pub use types::jobs::environments::{EnvironmentList, PruneRequest, StoredEnvironment};
 pub use types::jobs::notes::{NoteKind, ResultNote};

@@ -142,12 +142,7 @@ impl<'a> Pool<'a> {
         constraints
     }
 
-    fn placement(
-        &self,
-        shape: Shape,
-        model: Option<&EqualWorkers>,
-        shares: bool,
-    ) -> Placement {
+    fn placement(&self, shape: Shape, model: Option<&EqualWorkers>, shares: bool) -> Placement {
         let options = self.options;
         let mut placed = Placement {
             shape,
@@ -296,8 +291,8 @@ pub(super) fn place(options: &JobOptions, capacity: &Capacity) -> Result<Placeme
         for features in &choices {
             let mut pool = Pool { options, partition, features, named: &named, kinds: Vec::new(), may_share };
             for workers in &capacity.workers {
-pool.add(workers, &excluded);
-}
+                pool.add(workers, &excluded);
+            }
             pools.push(pool);
         }
     }
@@ -311,7 +306,9 @@ pool.add(workers, &excluded);
             placed.warnings.push(format!("the job waits for a new worker: {}", pool.lack(&shape)));
             Ok(placed)
         }
-        (None, pool) => refuse(format!("{UNAVAILABLE}: {}", pool.map(|pool| pool.lack(&least)).unwrap_or_default())),
+        (None, pool) => {
+            refuse(format!("{UNAVAILABLE}: {}", pool.map(|pool| pool.lack(&least)).unwrap_or_default()))
+        }
     }
 }
 

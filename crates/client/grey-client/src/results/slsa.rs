@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::connection::session::Target;
 use crate::error::Error;
 use crate::files::reading::digest_of;
-use crate::{NoticeKind, Reporter, harmless};
+use crate::{Reporter, harmless};
 
 /// The key of the named tenant, or of the user's.
 pub async fn export_key(client: &Client, named: Option<&str>, target: &Target) -> Result<Vec<u8>, Error> {
@@ -43,7 +43,8 @@ impl Export<'_> {
         let builder = statement["predicate"]["runDetails"]["builder"]["id"].as_str().unwrap_or_default();
         if let Some((_, tenant)) = builder.split_once(":tenant:") {
             let tenant = harmless(tenant);
-            reporter.note(&format!("`grey cluster export-key --tenant {tenant}` prints the key for this export"));
+            reporter
+                .note(&format!("`grey cluster export-key --tenant {tenant}` prints the key for this export"));
         }
         if !self.is_sigstore {
             return Ok(bytes.to_vec());

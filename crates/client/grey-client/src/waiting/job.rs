@@ -1,7 +1,7 @@
 //! Waits for a job, says why it makes no progress, and how it has finished.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use grey_api::{Client, ClientError, JobStatus, TaskStatus, calls};
 

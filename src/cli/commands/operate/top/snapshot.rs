@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use grey_api::{
-    Client, ClientError, ClusterStatus, EqualWorkers, HealthStatus, JobStatus, NodeStatus,
-    TaskStatus, TenantStatus, UsageSample, WorkerStatus, calls,
+    Client, ClientError, ClusterStatus, EqualWorkers, HealthStatus, JobStatus, NodeStatus, TaskStatus,
+    TenantStatus, UsageSample, WorkerStatus, calls,
 };
 use grey_client::waiting::job::{is_stopping, waiting_reason};
 use serde::Serialize;

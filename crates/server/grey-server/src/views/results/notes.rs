@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn stored_message_without_notes_gives_its_facts() {
-        let killed = "background processes were killed when the task exited, so their output may be incomplete";
+        let killed =
+            "background processes were killed when the task exited, so their output may be incomplete";
         let dropped = "new files were dropped: `ä`; `--out` or `outputs` keeps them";
         let skipped = "caches and environments stay behind unless you name them: `.venv`";
         for (note, kind) in [
@@ -74,7 +75,8 @@ mod tests {
             let expected = [ResultNote { kind, text: note.to_owned() }];
             assert_eq!(facts_in(&format!("it was cancelled; {note}")), expected);
         }
-        let facts = |message: &str| Vec::from_iter(facts_in(message).into_iter().map(|note| (note.kind, note.text)));
+        let facts =
+            |message: &str| Vec::from_iter(facts_in(message).into_iter().map(|note| (note.kind, note.text)));
         assert_eq!(facts("signal 9 killed the program"), []);
         assert_eq!(
             facts(&format!("{killed}; {dropped}; {skipped}")),
