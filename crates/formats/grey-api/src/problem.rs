@@ -116,8 +116,6 @@ pub enum Reason {
     UnknownParameter,
     /// The body has a member that the server does not know. `field` ends with its name.
     UnknownField,
-    /// The server is older than the isolation level of a task.
-    UnknownIsolation,
     /// A reason of a later version. No server sends this word.
     #[serde(other)]
     Unknown,
@@ -125,7 +123,6 @@ pub enum Reason {
 
 /// A refusal with its reason, the field at fault, the limit and a hint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, thiserror::Error)]
-#[serde(remote = "Self")]
 #[error("{detail}")]
 pub struct Problem {
     /// `urn:grey:error:` and the code.
@@ -198,11 +195,6 @@ impl Problem {
     pub fn line(mut self, line: u64) -> Problem {
         self.line = Some(line);
         self
-    }
-
-    /// The name of the member that the server does not know, such as `keep_on_cancel`.
-    pub fn unknown_field(&self) -> Option<&str> {
-        self.field.as_deref().filter(|_| self.reason == Some(Reason::UnknownField))?.rsplit('.').next()
     }
 
     /// With the field at fault.

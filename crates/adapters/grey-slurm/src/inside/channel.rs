@@ -5,12 +5,11 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use grey_api::released::names_too_large_step;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-use super::allocation::{Slot, StepSize, or_default};
+use super::allocation::{Slot, StepSize};
 use crate::error::{self, Result, SlurmError, refuse};
 use crate::limits::Limits;
 use crate::plan::Streams;
@@ -35,7 +34,7 @@ fn random() -> io::Result<[u8; 32]> {
 }
 
 pub(crate) fn random_key() -> Result<String> {
-    Ok(random().map_err(error::io("get", "random bytes"))?.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(random().map_err(error::io("get", "random bytes"))?))
 }
 
 /// The nodes of a running job.
@@ -69,11 +68,10 @@ pub(super) struct Launch {
     pub(super) files: Streams,
     /// Positions among the GPUs of the node; `None` for all.
     pub(super) cards: Option<Vec<u32>>,
-    #[serde(deserialize_with = "or_default")]
     pub(super) services: Services,
 }
 
-/// The parts of a launch that a runner of version 0.3.0 overlooks.
+/// The help that a task gets from its runner.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Services {
     /// Its rank, if it gets PMI.
@@ -103,7 +101,7 @@ pub(super) enum Message {
     Requeue,
     Done,
     /// The reason, and whether it is that a step is larger than the job.
-    Refused(String, #[serde(deserialize_with = "or_default")] bool),
+    Refused(String, bool),
     /// Replaces `Done` as the answer to a launch that has PMI or a terminal.
     Serving,
     /// Bytes that a task has sent to PMI.
@@ -222,10 +220,8 @@ impl Roster {
             return refuse(format!("the job has no node {node}"));
         };
         match Channel::ask(address, &self.key, message).map_err(error::io("reach the node", name))? {
-            (Message::Refused(reason, is_too_large), _) if is_too_large || names_too_large_step(&reason) => {
-                Err(SlurmError::TooLarge(reason))
-            }
-            (Message::Refused(reason, _), _) => refuse(reason),
+            (Message::Refused(reason, true), _) => Err(SlurmError::TooLarge(reason)),
+            (Message::Refused(reason, false), _) => refuse(reason),
             answer => Ok(answer),
         }
     }
