@@ -107,7 +107,12 @@ pub fn sync_directory(directory: &Path) -> io::Result<()> {
         // Windows cannot open a directory as a file, and NTFS logs its renames.
         return Ok(());
     }
-    match File::open(directory)?.sync_all() {
+    let opened = match File::open(directory) {
+        // A drop box lets its users write files, but not open it.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
+        opened => opened?,
+    };
+    match opened.sync_all() {
         // Some network file systems cannot sync a directory.
         Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
             Ok(())
