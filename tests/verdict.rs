@@ -9,6 +9,7 @@ mod impostors;
 mod mutations;
 mod partial;
 mod reproduced;
+mod rules;
 mod study;
 
 /// Exports the latest job.

@@ -74,15 +74,54 @@ fn map_sends_named_files_and_changes_no_original() {
 }
 
 #[test]
-fn placeholder_without_a_column_gets_a_note() {
+fn placeholder_without_a_column_is_refused_unless_it_is_doubled() {
     let home = Home::new();
-    home.writes_job("[[task]]\neach = { csv = 'p.csv' }\ncommand = ['echo', '${other}', '{rate}']");
-    for (table, advice) in
-        [("RATE\n1", "did you mean `{RATE}`"), ("Plan for May\nrate\n1", "begin with `Plan for May`")]
-    {
+    home.writes_job("[[task]]\neach = { csv = 'p.csv' }\ncommand = ['echo', '${other}', '{{x}}', '{rate}']");
+    for (table, advice) in [("RATE\n1", "did you mean `{RATE}`"), ("speed\n1", "begin with `speed`")] {
         home.writes("p.csv", table);
-        assert_has(&home.runs("grey submit job.toml --check 2>&1"), &["`{rate}` is not a column", advice]);
+        assert_has(&home.fails("grey submit job.toml"), &["`{rate}` is not a column", advice]);
     }
+    home.writes("p.csv", "Plan for May\nrate\n1");
+    home.submits("");
+    assert_eq!(home.runs("grey job logs j1"), "${other} {x} 1\n");
+}
+
+#[test]
+fn keys_of_json_lines_are_columns() {
+    let home = Home::new();
+    home.writes("p.jsonl", "{\"lr\": 0.1}\n{\"lr\": \"a b\"}\n");
+    home.writes_job("[[task]]\neach = { lines = 'p.jsonl' }\ncommand = ['echo', '--lr={lr}']");
+    home.submits("");
+    assert_eq!(home.runs("grey job logs j1"), "--lr=0.1\n--lr=a b\n");
+}
+
+#[test]
+fn inputs_items_and_outputs_match_the_files_that_bash_matches() {
+    let home = Home::new();
+    home.runs("mkdir d; touch d/a.csv d/x.csv d/é.csv d/b.json");
+    for pattern in ["d/[^a].csv", "d/*.{csv,json}", "**/?.csv"] {
+        home.writes(
+            "job.toml",
+            format!(
+                "version = 2\n\
+                 [[task]]\nname = 'in'\ninputs = ['{pattern}']\ncommand = ['sh', '-c', 'cp -r d $GREY_OUT']\noutputs = ['d']\n\
+                 [[task]]\nname = 'each'\neach = {{ files = '{pattern}' }}\n\
+                 command = ['sh', '-c', 'cp -r d $GREY_OUT']\noutputs = ['d']\n\
+                 [[task]]\nname = 'out'\ninputs = ['d']\ncommand = ['sh', '-c', 'cp -r d $GREY_OUT']\noutputs = ['{pattern}']\n\
+                 [[task]]\nname = 'optional'\ninputs = ['d']\ncommand = ['sh', '-c', 'cp -r d $GREY_OUT']\n\
+                 optional_outputs = ['{pattern}']\n"
+            ),
+        );
+        let expected =
+            home.runs(&format!("LC_ALL=C.UTF-8 bash -O globstar -c 'ls {pattern}' | LC_ALL=C sort"));
+        home.runs("grey submit job.toml --wait --results r");
+        for stage in ["in", "each", "out", "optional"] {
+            let found = home.runs(&format!("cd r/{stage}; find d -type f | LC_ALL=C sort"));
+            assert_eq!(found, expected, "{pattern} in {stage}");
+        }
+        home.runs("rm -r r");
+    }
+    assert_has(&home.fails("grey run --out 'd/**.csv' true"), &["`**` must be a whole part"]);
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn check_prints_all_problems_and_submits_nothing() {
         "line 3, task 1, `run`: the key is unknown; `command` has the program and its arguments",
         "write command: [\"make\", \"all\"]",
         "line 4, task 1, `memory`: it is `512M`",
-        "write memory: \"512MiB\"",
+        "an example is memory: \"256MiB\"",
         "line 6, task 2, `command`: a list of the program and its arguments is expected",
     ] {
         assert!(ran.errors.contains(said), "`{said}` is missing in {}", ran.errors);

@@ -107,7 +107,7 @@ fn programs_do_not_reach_the_insides_of_each_other() {
         ("core", &["io", "api", "files"]),
         // A verifier needs nothing of the cluster that it checks.
         ("proof", &["io", "api", "core"]),
-        ("document", &["api", "core"]),
+        ("document", &["api", "core", "request"]),
     ];
     for (name, others) in forbidden {
         let reached = member(name).reached();

@@ -15,12 +15,10 @@ const OF_RELEASES: [&str; 4] = [
     "crates/core/grey-core/src/legacy/sentences.rs",
 ];
 /// Files that search the message of a foreign program, or only reword one.
-const OF_OTHERS: [&str; 13] = [
+const OF_OTHERS: [&str; 11] = [
     // Errors of the parsers of TOML, YAML and JSON.
     "crates/base/grey-document/src/settings.rs",
-    "crates/base/grey-document/src/syntax.rs",
     "crates/server/grey-http/src/reply.rs",
-    "crates/client/grey-taskfile/src/job/line.rs",
     // An error of the library for object storage.
     "crates/client/grey-client/src/files/object_storage/bucket.rs",
     // An error of an identity provider, and the signed part of its token.

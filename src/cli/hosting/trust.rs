@@ -185,7 +185,7 @@ struct Appraised {
 
 /// A quote that tools wrote as text.
 fn binary(bytes: Vec<u8>) -> Vec<u8> {
-    let text: String = text::decode(bytes.clone()).unwrap_or_default().split_whitespace().collect();
+    let text: String = text::decode(&bytes).unwrap_or_default().split_whitespace().collect();
     let text = text.strip_prefix("0x").unwrap_or(&text);
     let pairs = text.as_bytes().chunks(2).map(|pair| {
         let pair = core::str::from_utf8(pair).ok()?;
@@ -199,7 +199,7 @@ fn binary(bytes: Vec<u8>) -> Vec<u8> {
 
 /// Certificates in PEM as UTF-8 without a byte order mark. Other files stay as they are.
 fn plain_pem(bytes: Vec<u8>) -> Vec<u8> {
-    let text = text::decode(bytes.clone()).ok().filter(|text| text.contains("-----BEGIN"));
+    let text = text::decode(&bytes).ok().filter(|text| text.contains("-----BEGIN"));
     text.map_or(bytes, String::into_bytes)
 }
 

@@ -1,5 +1,4 @@
-//! The language of Slurm's commands: options, `#SBATCH` lines, and their values. Slurm's commands on Grey and the drafts
-//! of task files read scripts with it.
+//! The language of Slurm's commands: options, `#SBATCH` lines, and their values.
 
 mod array;
 mod error;

@@ -6,8 +6,8 @@ use std::fmt;
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use serde_saphyr::Spanned;
 use serde_saphyr::options::{DuplicateKeyPolicy, NonFiniteFloatPolicy};
+use serde_saphyr::{DefaultMessageFormatter, MessageFormatter, Spanned};
 use toml::de::{DeTable, DeValue};
 
 use super::typography;
@@ -17,8 +17,7 @@ const MAX_JSON_DEPTH: usize = 64;
 /// The most values of a YAML document: several for each of the tasks that a list may make.
 const MAX_YAML_NODES: usize = 8_000_000;
 
-const NO_BREAK_CAUSE: &str =
-    "; the line has a no-break space, which looks like an ordinary one; write a normal space";
+const NO_BREAK_SPACE: char = '\u{a0}';
 
 /// A format of task files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,11 +109,11 @@ pub fn parse(format: Format, text: &str) -> Result<Node<'_>, Vec<Problem>> {
         if let Some(at) = problems.iter().filter_map(line_start).find(|at| text[*at..].starts_with("```")) {
             return vec![Problem::at(at, "this is a Markdown fence; remove the lines with ```")];
         }
-        problems.into_iter().map(|problem| with_cause(text, problem)).collect()
+        problems.into_iter().map(|problem| with_cause(format, text, problem)).collect()
     };
     parsed.map_err(with_causes).map_err(|mut problems| {
         if let Some(first) = problems.first_mut()
-            && !first.message.ends_with(NO_BREAK_CAUSE)
+            && !line_at(text, first.at).contains(NO_BREAK_SPACE)
             && let Some(found) = typography::found_near(text, first.at)
         {
             first.message.push_str(&format!("; the text there has {found}"));
@@ -123,23 +122,37 @@ pub fn parse(format: Format, text: &str) -> Result<Node<'_>, Vec<Problem>> {
     })
 }
 
-/// Names the cause of a syntax error where it cannot be seen, or where the parser's message is about its result.
-fn with_cause(text: &str, problem: Problem) -> Problem {
+/// The line that has this byte.
+fn line_at(text: &str, at: usize) -> &str {
+    let begins = text.get(..at).unwrap_or(text).rfind('\n').map_or(0, |end| end + 1);
+    text[begins..].lines().next().unwrap_or_default()
+}
+
+/// Adds the cause of a syntax error, if the text at its place shows one.
+fn with_cause(format: Format, text: &str, problem: Problem) -> Problem {
     let (before, after) = text.split_at_checked(problem.at).unwrap_or((text, ""));
-    let begins = before.rfind('\n').map_or(0, |end| end + 1);
-    let line = text.get(begins..).and_then(|rest| rest.lines().next()).unwrap_or_default();
-    let cause = if line.contains('\u{a0}') {
-        NO_BREAK_CAUSE
-    } else if problem.message == "key must be a string" && after.starts_with('}') {
-        "; remove the comma before `}`"
-    } else if problem.message.starts_with("expected value") && after.starts_with(['/', '#']) {
-        "; JSON has no comments"
-    } else if problem.message.starts_with("missing escaped value") {
-        "; write the text in single quotes, or each `\\` twice"
-    } else {
-        return problem;
+    let line = line_at(text, problem.at);
+    let indentation = &line[..line.len() - line.trim_start().len()];
+    let cause = match format {
+        _ if line.contains(NO_BREAK_SPACE) => {
+            "the line has a no-break space, which looks like an ordinary one; write a normal space"
+        }
+        Format::Json if after.starts_with('}') && before.trim_end().ends_with(',') => {
+            "remove the comma before `}`"
+        }
+        Format::Json if after.starts_with(['/', '#']) => "JSON has no comments",
+        Format::Toml if before.ends_with('\\') => "write the text in single quotes, or each `\\` twice",
+        Format::Yaml if indentation.contains('\t') => "indent with spaces",
+        // The parser of YAML often names only the line.
+        Format::Yaml if line.split([' ', '[', ',']).any(|word| word.starts_with(['*', '&', '!'])) => {
+            "a text that begins with `*`, `&` or `!` needs quotes, such as \"*.csv\""
+        }
+        Format::Yaml if !indentation.is_empty() || line.matches(": ").count() > 1 => {
+            "compare the indentation with the line above, or quote a text with `: `"
+        }
+        _ => return problem,
     };
-    Problem { message: problem.message + cause, ..problem }
+    Problem { message: format!("{}; {cause}", problem.message), ..problem }
 }
 
 fn toml(text: &str) -> Result<Node<'_>, Vec<Problem>> {
@@ -158,7 +171,7 @@ fn toml(text: &str) -> Result<Node<'_>, Vec<Problem>> {
     }
     let problem = |error: toml::de::Error| {
         let at = error.span().map_or(0, |span| span.start);
-        Problem::at(at, error.message().replace("string values must be quoted", "texts need quotes"))
+        Problem::at(at, error.message())
     };
     Err(errors.into_iter().map(problem).collect())
 }
@@ -228,37 +241,16 @@ fn yaml(text: &str) -> Result<Node<'_>, Problem> {
             Some(at) => usize::try_from(at).unwrap_or(0),
             None => line_start(text, place.line()),
         });
-        let message = error.without_snippet().render();
-        let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);
-        Problem::at(at, yaml_message(message))
+        match error.without_snippet() {
+            serde_saphyr::Error::MultipleDocuments { .. } => {
+                Problem::at(at, "a second document begins here; write each job into a file of its own")
+            }
+            serde_saphyr::Error::NullIntoString { .. } => {
+                Problem::at(at, "a key is missing or null; write it in quotes")
+            }
+            other => Problem::at(at, DefaultMessageFormatter.format_message(other)),
+        }
     })
-}
-
-/// Parts of the parser's messages, and the advice that follows the message. The first match counts.
-const YAML_ADVICE: [(&str, &str); 5] = [
-    ("tabs disallowed", "indent with spaces"),
-    ("alias references unknown anchor", SIGN_ADVICE),
-    ("did not find expected alphabetic", SIGN_ADVICE),
-    (
-        "mapping values are not allowed",
-        "compare the indentation with the line above, or quote a text with `: `",
-    ),
-    ("did not find expected", "compare the indentation of this line with that of the lines above"),
-];
-const SIGN_ADVICE: &str = "a text that begins with `*`, `&` or `!` needs quotes, such as \"*.csv\"";
-
-/// The parser's message without the names of its functions.
-fn yaml_message(message: &str) -> String {
-    if message.starts_with("multiple YAML documents") {
-        return "a second document begins here; write each job into a file of its own".to_owned();
-    }
-    if let Some((_, advice)) = YAML_ADVICE.iter().find(|(part, _)| message.contains(part)) {
-        return format!("{message}; {advice}");
-    }
-    if message.starts_with("cannot deserialize null") {
-        return "a key is missing or null; write it in quotes".to_owned();
-    }
-    message.to_owned()
 }
 
 /// The first byte of a line, which counts from 1.
@@ -362,9 +354,14 @@ fn json(text: &str) -> Result<Node<'_>, Problem> {
     json_node(text, document, 0)
 }
 
-fn json_problem(text: &str, error: &serde_json::Error) -> Problem {
-    let message = error.to_string();
-    let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);
+/// The problem that an error of the parser of JSON has found in a text.
+pub fn json_problem(text: &str, error: &serde_json::Error) -> Problem {
+    // `serde_json` only shows its message together with the place, which a problem has apart.
+    let mut message = error.to_string();
+    if error.line() > 0 {
+        let place = format!(" at line {} column {}", error.line(), error.column());
+        message.truncate(message.len().saturating_sub(place.len()));
+    }
     Problem::at(line_start(text, error.line() as u64) + error.column().saturating_sub(1), message)
 }
 
@@ -482,6 +479,8 @@ mod tests {
             (Format::Toml, "a = 1\nb =\u{a0}1\n", "no-break space"),
             (Format::Json, "{\"a\": 1,\n}", "remove the comma"),
             (Format::Json, "{\"a\": // one\n1}", "no comments"),
+            (Format::Yaml, "a:\n  - b\n c: 1\n", "compare the indentation"),
+            (Format::Yaml, "a: 1\n---\nb: 1\n", "a second document"),
         ] {
             let problems = parse(format, text).unwrap_err();
             assert!(problems[0].message.contains(said), "{text}: {problems:?}");

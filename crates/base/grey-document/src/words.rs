@@ -2,112 +2,12 @@
 
 use std::path::PathBuf;
 
-use grey_io::units::{self as amounts, with_unit};
-use grey_request::amount;
-
-/// Bytes, such as `64MiB`. The error has the amount that the text probably means.
-pub fn size_bytes(text: &str) -> Result<u64, String> {
-    amounts::size_bytes(text).map_err(|reason| with_advice(reason, repaired_size(text)))
-}
-
-/// Milliseconds, such as `1h30m`. The error has the amount that the text probably means.
-pub fn duration_ms(text: &str) -> Result<u64, String> {
-    amounts::duration_ms(text).map_err(|reason| with_advice(reason, repaired_time(text)))
-}
+use grey_io::units;
+pub use grey_io::units::{cpu_millicores, duration_ms, size_bytes};
 
 /// A retention time in milliseconds, such as `30d`, `6mo` or `1y`.
 pub fn retention_ms(text: &str) -> Result<u64, String> {
-    amounts::retention_ms(text)
-        .or_else(|_| duration_ms(text))
-        .map_err(|reason| reason + "; `6mo` and `1y` are months and years")
-}
-
-/// Adds the text that the user probably means to the reason of a refusal.
-pub fn with_advice(reason: String, repaired: Option<String>) -> String {
-    match repaired {
-        Some(repaired) => format!("{reason}; write {repaired}"),
-        None => reason,
-    }
-}
-
-/// The number of an amount, with a decimal point and without commas between thousands, and its unit in small letters.
-pub fn parts(text: &str) -> (String, String) {
-    let text = text.trim();
-    let split = text.find(|letter: char| !letter.is_ascii_digit() && !['.', ','].contains(&letter));
-    let (number, unit) = text.split_at(split.unwrap_or(text.len()));
-    let mut groups = number.split('.').next().unwrap_or_default().split(',');
-    let has_thousands = groups.next().is_some_and(|first| !first.is_empty() && !first.starts_with('0'))
-        && groups.all(|group| group.len() == 3)
-        && number.find('.').is_none_or(|point| number.rfind(',') < Some(point));
-    (number.replace(',', if has_thousands { "" } else { "." }), unit.trim().to_lowercase())
-}
-
-/// The size that a text in another form probably means.
-pub fn repaired_size(text: &str) -> Option<String> {
-    let (number, unit) = parts(text);
-    let unit = match unit.as_str() {
-        "" if number.parse::<u64>().is_ok_and(|number| number >= 1 << 20) => "B",
-        "" | "m" | "mb" | "mib" | "mi" | "mbyte" | "mbytes" => "MiB",
-        "k" | "kb" | "kib" | "ki" | "kbyte" | "kbytes" => "KiB",
-        "g" | "gb" | "gib" | "gi" | "gbyte" | "gbytes" => "GiB",
-        "t" | "tb" | "tib" | "ti" | "tbyte" | "tbytes" => "TiB",
-        "b" | "byte" | "bytes" => "B",
-        _ => return None,
-    };
-    Some(number + unit).filter(|text| amounts::size_bytes(text).is_ok())
-}
-
-/// The time that a text in another form probably means.
-pub fn repaired_time(text: &str) -> Option<String> {
-    if let Some(seconds) = clock_seconds(text) {
-        return Some(amount::time(seconds.checked_mul(1_000)?).replace(' ', ""));
-    }
-    // ISO 8601, such as PT1H30M.
-    if let Some(rest) = text.trim().strip_prefix("PT") {
-        return Some(rest.to_lowercase()).filter(|text| amounts::duration_ms(text).is_ok());
-    }
-    if let Some(completed) = with_last_unit(text.trim()) {
-        return Some(completed);
-    }
-    let (number, unit) = parts(text);
-    let unit = match unit.as_str() {
-        "" | "s" | "sec" | "secs" | "second" | "seconds" => "s",
-        "m" | "min" | "mins" | "minute" | "minutes" => "m",
-        "h" | "hr" | "hrs" | "hour" | "hours" => "h",
-        "d" | "day" | "days" => "d",
-        "ms" | "msec" | "msecs" | "millisecond" | "milliseconds" => "ms",
-        _ => return None,
-    };
-    Some(number + unit).filter(|text| amounts::duration_ms(text).is_ok())
-}
-
-/// The time whose last number lacks the next smaller unit: `1h30m` for `1h30`.
-fn with_last_unit(text: &str) -> Option<String> {
-    const SMALLER: [(char, &str); 3] = [('d', "h"), ('h', "m"), ('m', "s")];
-    let larger = text.trim_end_matches(|letter: char| letter.is_ascii_digit()).trim_end().chars().last()?;
-    let (_, unit) = SMALLER.iter().find(|(unit, _)| *unit == larger)?;
-    Some(format!("{text}{unit}")).filter(|text| amounts::duration_ms(text).is_ok())
-}
-
-/// Seconds of `02:30:00`, or of `1-02:30:00` after a day. Two parts are ambiguous: hours and minutes, or minutes and
-/// seconds.
-fn clock_seconds(text: &str) -> Option<u64> {
-    let (days, clock) = text.trim().split_once('-').unwrap_or(("0", text.trim()));
-    let parts = clock.split(':').map(|part| part.parse().ok()).collect::<Option<Vec<u64>>>()?;
-    let [hours, minutes, seconds] = parts[..] else { return None };
-    let hours = days.parse::<u64>().ok()?.checked_mul(24)?.checked_add(hours)?;
-    hours.checked_mul(60)?.checked_add(minutes)?.checked_mul(60)?.checked_add(seconds)
-}
-
-/// CPU in thousandths of a core: `500m`, or `2` for two cores.
-pub fn cpu_millicores(text: &str) -> Result<u64, String> {
-    const UNITS: [(&str, u64); 2] = [("m", 1), ("", 1_000)];
-    const HELP: &str = "CPU is given in cores, such as 2, or in thousandths of a core, such as 500m";
-    with_unit(text, &UNITS, HELP).or_else(|reason| match text.trim().parse::<f64>() {
-        // Other ways to write a number, such as `.5` or `1e1`.
-        Ok(cores) => with_unit(&cores.to_string(), &UNITS, HELP),
-        Err(_) => Err(reason),
-    })
+    units::retention_ms(text).map_err(|reason| reason + "; `6mo` and `1y` are months and years")
 }
 
 /// A variable: `NAME=VALUE`.
@@ -234,38 +134,6 @@ mod tests {
         assert!(cpu_millicores("half").is_err());
         assert_eq!(variable("A=b=c"), Ok(("A".to_owned(), "b=c".to_owned())));
         assert!(variable("=b").is_err() && variable("A").is_err());
-    }
-
-    #[test]
-    fn refused_amount_is_followed_by_the_probable_one() {
-        for (text, meant) in [
-            ("16G", "16GiB"),
-            ("1,5 gb", "1.5GiB"),
-            ("2,000MB", "2000MiB"),
-            ("0,125GB", "0.125GiB"),
-            ("1.000,5MB", ""),
-            ("512", "512MiB"),
-            ("lots", ""),
-            ("1e3", ""),
-        ] {
-            let reason = size_bytes(text).unwrap_err();
-            let advice = reason.split_once("; write ").map_or("", |(_, advice)| advice);
-            assert_eq!(advice, meant, "{text}: {reason}");
-        }
-        for (text, meant) in [
-            ("02:00:00", "2h"),
-            ("1-00:00:30", "86430s"),
-            ("PT1H30M", "1h30m"),
-            ("1h30", "1h30m"),
-            ("2d 6", "2d 6h"),
-            ("5 minutes", "5m"),
-            ("10:30", ""),
-            ("99999999999999999-00:00:00", ""),
-        ] {
-            let reason = duration_ms(text).unwrap_err();
-            let advice = reason.split_once("; write ").map_or("", |(_, advice)| advice);
-            assert_eq!(advice, meant, "{text}: {reason}");
-        }
     }
 
     #[test]

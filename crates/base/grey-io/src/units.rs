@@ -69,6 +69,36 @@ pub fn retention_ms(text: &str) -> Result<u64, String> {
     with_unit(text, &UNITS, "").or_else(|_| duration_ms(text))
 }
 
+/// CPU in thousandths of a core: `500m`, or a number of cores such as `2`, `.5` or `1e1`.
+///
+/// # Errors
+/// The reason, and the accepted forms.
+pub fn cpu_millicores(text: &str) -> Result<u64, String> {
+    const HELP: &str = "CPU is given in cores, such as 2, or in thousandths of a core, such as 500m";
+    if text.trim_end().ends_with('m') {
+        return with_unit(text, &[("m", 1)], HELP);
+    }
+    let cores = plain_decimal(text.trim()).ok_or(HELP)?;
+    with_unit(&cores, &[("", 1_000)], HELP)
+}
+
+/// A number as TOML, YAML and JSON write it, with digits on both sides of its point and without an exponent.
+fn plain_decimal(text: &str) -> Option<String> {
+    let text = text.strip_prefix('+').unwrap_or(text);
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = format!("{whole}{fraction}");
+    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let exponent: i16 = exponent.parse().ok()?;
+    let zeros = "0".repeat(usize::from(exponent.unsigned_abs()) + 1);
+    let point = (zeros.len() + whole.len()).checked_add_signed(exponent.into())?;
+    let mut plain = format!("{zeros}{digits}{zeros}");
+    plain.insert(point, '.');
+    Some(plain)
+}
+
 fn too_large() -> String {
     "the value is too large".to_owned()
 }
@@ -128,6 +158,24 @@ mod tests {
             ("1d 2h 3s", 93_603_000),
         ] {
             assert_eq!(duration_ms(text), Ok(ms), "{text}");
+        }
+    }
+
+    #[test]
+    fn cores_are_read_exactly_in_every_form_of_a_number() {
+        for (text, millicores) in [
+            ("500m", 500),
+            ("2", 2_000),
+            ("+2.", 2_000),
+            (".5", 500),
+            ("1e1", 10_000),
+            ("15E-4", 2),
+            ("0", 0),
+        ] {
+            assert_eq!(cpu_millicores(text), Ok(millicores), "{text}");
+        }
+        for text in ["", ".", "half", "-1", "1e", "1e99", "inf", "0.5m", "1e3m", "1,5"] {
+            assert!(cpu_millicores(text).is_err(), "{text}");
         }
     }
 

@@ -16,7 +16,7 @@ pub fn weight(text: &str) -> Result<u32, String> {
     number.map_err(|_| {
         const HELP: &str = "a weight is a whole number of thousandths: 1000 is usual, and 2000 counts double";
         let meant = with_unit(text, &[("", 1_000)], HELP).ok().filter(|meant| *meant > 0);
-        with_advice(HELP.to_owned(), meant.map(|meant| meant.to_string()))
+        meant.map_or_else(|| HELP.to_owned(), |meant| format!("{HELP}; write {meant}"))
     })
 }
 

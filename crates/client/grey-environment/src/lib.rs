@@ -17,6 +17,7 @@ mod packages;
 mod planning;
 pub mod project;
 mod recipe;
+pub mod released;
 mod settings;
 mod source;
 mod step;

@@ -11,8 +11,25 @@ use crate::error::EnvironmentError;
 /// The largest public lock files have about 10 MiB.
 const MAX_TEXT_MIB: u64 = 64;
 
-/// Reads UTF-8, or UTF-16 as PowerShell writes it. Each line of the result ends with `\n` alone.
+/// Reads a text file. Each line of the result ends with `\n` alone.
 pub(crate) fn read(path: &Path) -> Result<String, EnvironmentError> {
+    if crate::released::replaces_bad_bytes() {
+        return read_for_search(path);
+    }
+    let text = grey_io::text::decode(bytes_of(path)?);
+    Ok(with_plain_line_ends(&text.map_err(|error| EnvironmentError::invalid(path, error.to_string()))?))
+}
+
+/// Like [`read`], for a search in a file that can have any encoding, such as a Python script.
+pub(crate) fn read_for_search(path: &Path) -> Result<String, EnvironmentError> {
+    Ok(with_plain_line_ends(&grey_io::text::for_search(&bytes_of(path)?)))
+}
+
+fn with_plain_line_ends(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
+fn bytes_of(path: &Path) -> Result<Vec<u8>, EnvironmentError> {
     // A named pipe would block.
     let metadata = path.metadata().map_err(EnvironmentError::io(path))?;
     if !metadata.is_file() || metadata.len() > MAX_TEXT_MIB << 20 {
@@ -25,16 +42,7 @@ pub(crate) fn read(path: &Path) -> Result<String, EnvironmentError> {
     File::open(path)
         .and_then(|file| file.take(MAX_TEXT_MIB << 20).read_to_end(&mut bytes))
         .map_err(EnvironmentError::io(path))?;
-    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        // Other encodings differ only in comments, because names and versions are ASCII.
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
-    };
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+    Ok(bytes)
 }
 
 /// Reads a TOML file.

@@ -12,6 +12,7 @@ use grey_api::{BlobRequest, DirectoryRequest, InputRequest, TaskRequest};
 use grey_directory::{Blob, Index, LARGE_FILE_BYTES, Summary};
 use grey_document::Location;
 use grey_files::{Found, Purpose, Remark, Walk};
+use grey_io::pattern::Hidden;
 use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
 use grey_request::image::ImageName;
@@ -304,7 +305,7 @@ impl Inputs {
     }
 
     /// Notes a pattern whose matches below a directory are the items of an array.
-    pub fn note_pattern(&self, directory: PathBuf, pattern: &str, hidden: bool) {
+    pub fn note_pattern(&self, directory: PathBuf, pattern: &str, hidden: Hidden) {
         let pattern = pattern.trim_start_matches('/').to_owned();
         self.local.used.borrow_mut().patterns.insert((directory, pattern, hidden));
     }

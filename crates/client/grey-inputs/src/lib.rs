@@ -30,4 +30,4 @@ pub use local::{LocalSettings, Originals, PathContent, Previewed, StaysBehind};
 pub use objects::{ObjectCopy, Objects};
 pub use part::ProjectPart;
 pub use platform::{FileIdentity, identity, is_executable, is_pipe, private};
-pub use reading::{digest_of_file, is_hidden_from, read_all, read_bounded};
+pub use reading::{digest_of_file, read_all, read_bounded};

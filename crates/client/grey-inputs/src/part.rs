@@ -1,12 +1,7 @@
 //! The part of a project that one task gets.
 
-use glob::{MatchOptions, Pattern};
 use grey_files::{Entry, Found};
-
-/// As in a shell, a wildcard matches neither `/` nor the dot at the start of a name.
-const LIKE_A_SHELL: MatchOptions =
-    MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: true };
-const LIKE_OUTPUTS: MatchOptions = MatchOptions { require_literal_leading_dot: false, ..LIKE_A_SHELL };
+use grey_io::pattern::{Hidden, Pattern};
 
 /// Patterns of paths from the top of a project. A directory stands for everything in it. The default has all paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,19 +21,19 @@ fn lineage(path: &str) -> impl Iterator<Item = &str> {
 impl ProjectPart {
     /// Whether a pattern of [`ProjectPart::only`] would select a path.
     pub fn selects(pattern: &Pattern, path: &str) -> bool {
-        lineage(path).any(|path| pattern.matches_with(path, LIKE_A_SHELL))
+        lineage(path).any(|path| pattern.matches(path, Hidden::Skipped))
     }
 
     pub fn is_output(&self, path: &str, is_directory: bool) -> bool {
         let mut candidates = lineage(path).filter(|above| !is_directory || *above != path);
-        candidates.any(|path| self.outputs.iter().any(|pattern| pattern.matches_with(path, LIKE_OUTPUTS)))
+        candidates.any(|path| self.outputs.iter().any(|pattern| pattern.matches(path, Hidden::Matched)))
     }
 
     /// Whether it has a path for its own sake, and not only as the way to another one.
     pub fn has(&self, path: &str, is_directory: bool) -> bool {
         let is_selected =
             |only: &Vec<Pattern>| only.iter().any(|pattern| ProjectPart::selects(pattern, path));
-        let is_named = || self.only.iter().flatten().any(|pattern| pattern.as_str() == Pattern::escape(path));
+        let is_named = || self.only.iter().flatten().any(|pattern| pattern.names(path));
         self.only.as_ref().is_none_or(is_selected) && (!self.is_output(path, is_directory) || is_named())
     }
 

@@ -13,11 +13,6 @@ pub fn unreadable(path: &Path, error: &io::Error) -> Error {
     Error { fault: Fault::Usage, ..Error::io("read", path.display(), error) }
 }
 
-/// Whether a shell hides a name from this part of a pattern: only a written dot matches the one at its start.
-pub fn is_hidden_from(part: &str, name: &[u8]) -> bool {
-    name.starts_with(b".") && !part.starts_with('.')
-}
-
 pub(crate) fn changed(file: &Path) -> Error {
     Error::failed(format!("{} changed while it was sent", file.display()))
         .hint("run the command again when the file is complete, or do not send it")

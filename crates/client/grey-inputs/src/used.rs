@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use grey_directory::Blob;
 use grey_files::Purpose;
+use grey_io::pattern::Hidden;
 
 use crate::part::ProjectPart;
 
@@ -52,8 +53,8 @@ pub(crate) struct Used {
     pub(crate) listed: BTreeSet<PathBuf>,
     /// Directories that have become archives.
     pub(crate) packed: BTreeSet<PathBuf>,
-    /// The patterns of `each`, with the directories to which they are relative, and the value of `hidden`.
-    pub(crate) patterns: BTreeSet<(PathBuf, String, bool)>,
+    /// The words of patterns, with the directories to which they are relative.
+    pub(crate) patterns: BTreeSet<(PathBuf, String, Hidden)>,
 }
 
 impl Used {

@@ -3,15 +3,14 @@
 //! `grey-document` parses any format, `keys` checks the values against the keys of a task file, and `job` makes a request of
 //! them. Every step collects all problems.
 
-mod drafts;
 mod job;
 mod keys;
 mod project;
 
 pub use grey_document::Format;
 pub use job::{
-    FlaggedTask, MAX_FILE_BYTES, PipedFile, Prepared, ScheduleSettings, check_line, map_by_item, map_lines,
-    map_warning, of_other_system, read, read_in_project, read_piped, translated,
+    FlaggedTask, MAX_FILE_BYTES, PipedFile, Prepared, Rules, ScheduleSettings, check_line, map_by_item,
+    map_lines, map_warning, of_other_system, read, read_by_rules, read_in_project, read_piped, translated,
 };
 pub use keys::flags::{TaskFlag, task_flags};
 pub use keys::options::{

@@ -48,7 +48,7 @@ impl Lines {
         let limit = MAX_BUNDLE_BYTES as u64 + 2;
         let read = (&mut self.file).take(limit).read_until(b'\n', &mut self.line);
         let read = read.map_err(|error| unreadable(path, &error))?;
-        let line = self.line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.line);
+        let line = grey_io::text::without_mark(&self.line);
         Ok((read > 0).then_some(line.trim_ascii()))
     }
 }

@@ -141,7 +141,7 @@ impl Door {
     }
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 struct Remark<Kind> {
     kind: Kind,
     text: String,
@@ -157,7 +157,7 @@ fn remarks<Kind>(tally: Tally<Kind>) -> impl Iterator<Item = Remark<Kind>> {
     })
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Findings {
     pub(crate) checks: Vec<Check>,
     /// The refusals of the checks that have not ended, and the number of further ones. Many tasks have the same.
@@ -189,6 +189,14 @@ impl Findings {
     pub(crate) fn has_refused(&self, name: &str) -> bool {
         let has_refused = |check: &Check| check.name == name && check.refusal.is_some();
         self.open.contains_key(name) || self.checks.iter().any(has_refused)
+    }
+
+    /// Whether tasks differ from the task file, or exist beside it.
+    pub(crate) fn has_other_tasks(&self) -> bool {
+        self.has_refused("inputs")
+            || self.has_refused("commands")
+            || self.has_gap(Gap::Extra)
+            || self.gaps_of_tasks.keys().any(|(gap, _)| *gap == Gap::Extra)
     }
 
     pub(crate) fn has_gap(&self, kind: Gap) -> bool {

@@ -1,5 +1,4 @@
-//! Requests of users: text, sizes and times as people write them, and jobs, which become commands. Clients check with
-//! this code what every server checks.
+//! Requests of users, which become commands. Clients check with this code what every server checks.
 
 mod calendar;
 mod devices;
@@ -8,6 +7,7 @@ pub mod image;
 mod item_inputs;
 mod items;
 pub mod memory;
+mod outputs;
 mod parse;
 mod placeholders;
 mod placement;
@@ -33,9 +33,10 @@ pub use placeholders::{
 };
 pub use placement::{named_partition, worker_set};
 pub use rejection::{placed, rejected};
+pub use scripts::script_words;
 pub use stages::{earlier_job, stages_in_order};
 pub use submission::{
-    BUILDS_LABEL, COMMIT_LABELS, JobFields, TaskGroup, check_job, checked, listed, positions, push,
-    submission,
+    BUILDS_LABEL, COMMIT_LABELS, JobFields, TaskGroup, check_job, checked, checked_as_released, listed,
+    positions, push, submission,
 };
 pub use task::{TenantSettings, must_be_repeatable, uncovered_input};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use grey_core::{Placeholders, TaskSpec, validate};
+use grey_io::pattern::{escape, escape_in_braces};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -136,9 +137,10 @@ impl Filling<'_> {
             };
             self.room_bytes = self.room_bytes.checked_sub(part.len()).ok_or(PlaceholderError::TooLong)?;
             match (piece, place) {
-                (Piece::Value(_), Place::Pattern) => {
-                    filled.push_str(&part.replace('[', "[[]").replace('*', "[*]").replace('?', "[?]"));
+                (Piece::Value(_), Place::Pattern) if filled.contains('{') => {
+                    filled += &escape_in_braces(part)
                 }
+                (Piece::Value(_), Place::Pattern) => filled += &escape(part),
                 (Piece::Value("" | "." | "//"), Place::Word)
                     if self.is_like_option && filled.is_empty() && part.starts_with('-') =>
                 {
@@ -329,6 +331,7 @@ mod tests {
             fill_in(&mut spec).map(|()| spec.outputs.remove(0))
         };
         assert_eq!(output("a[1]*.txt").unwrap(), "a[[]1][*]*");
+        assert_eq!(output("{a,b}.txt").unwrap(), "[{]a,b}*");
         assert!(output("../a").is_err() && output("/etc/a").is_err());
     }
 

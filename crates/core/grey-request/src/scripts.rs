@@ -1,5 +1,7 @@
 //! Finds the words of a command that an interpreter runs as code.
 
+use std::collections::BTreeSet;
+
 /// The options of a program that takes code as an argument. Texts list words, or the letters of short options.
 struct Interpreter {
     /// Versions may follow a name.
@@ -139,6 +141,14 @@ fn is_value(before: &[String], name: &str) -> bool {
     let option = before.last().filter(|word| word.starts_with('-') && *word != "--" && !word.contains('='));
     option.is_some_and(|option| ["R", "node"].contains(&name) || option.contains("lang"))
         && !before.iter().any(|word| is_among(WRAPPERS, name_of(word)))
+}
+
+/// Whether each word of a command has code.
+pub fn script_words(command: &[String]) -> Vec<bool> {
+    // Code is the end of its word.
+    let end = |text: &str| text.as_bytes().as_ptr_range().end;
+    let ends: BTreeSet<_> = scripts(command).map(end).collect();
+    command.iter().map(|word| ends.contains(&end(word))).collect()
 }
 
 /// The code in a command. An interpreter may stand anywhere, because any program may be a wrapper such as `env`.

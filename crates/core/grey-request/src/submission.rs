@@ -11,6 +11,7 @@ use grey_core::{
 use crate::following::inherit_items;
 use crate::item_inputs;
 use crate::items::names_index;
+use crate::outputs;
 use crate::parse::{refuse, value};
 use crate::placeholders::{as_code, variable_of_column};
 use crate::rejection::{placed, rejected};
@@ -116,6 +117,18 @@ pub fn submission(
     wall_ms: u64,
 ) -> Result<Submit, Problem> {
     inherit_items(&mut groups)?;
+    outputs::prepare(&mut groups)?;
+    converted(tenant, settings, key, fields, groups, wall_ms)
+}
+
+fn converted(
+    tenant: TenantId,
+    settings: &TenantSettings<'_>,
+    key: Option<IdempotencyKey>,
+    fields: JobFields,
+    groups: Vec<TaskGroup>,
+    wall_ms: u64,
+) -> Result<Submit, Problem> {
     groups.iter().try_for_each(check_placeholders)?;
     groups.iter().try_for_each(check_index)?;
     item_inputs::check(&groups)?;
@@ -255,6 +268,22 @@ pub fn checked(request: JobRequest) -> Result<Submit, Problem> {
     let (fields, groups) = listed(request)?;
     let positions = positions(&groups);
     let submission = submission(TenantId(0), &TenantSettings::free(&MIN_DEFAULTS), None, fields, groups, 0)?;
+    validated(submission, &positions)
+}
+
+/// Like [`checked`], with the patterns of outputs as releases up to 0.5.0 took them. It is only for `grey verify`.
+///
+/// # Errors
+/// The refusal.
+pub fn checked_as_released(request: JobRequest) -> Result<Submit, Problem> {
+    let (fields, mut groups) = listed(request)?;
+    let positions = positions(&groups);
+    inherit_items(&mut groups)?;
+    let submission = converted(TenantId(0), &TenantSettings::free(&MIN_DEFAULTS), None, fields, groups, 0)?;
+    validated(submission, &positions)
+}
+
+fn validated(submission: Submit, positions: &[usize]) -> Result<Submit, Problem> {
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     validate::submission(&submission).map_err(|rejection| rejected(&placed(rejection, at)))?;
     Ok(submission)

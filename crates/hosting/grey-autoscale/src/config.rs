@@ -221,7 +221,7 @@ mod tests {
             ("slurm = []\ntime = '1h'\nstart = ['x']", "but not both"),
             ("start = ['x']\nmin = 3", "`min` must not exceed"),
             ("start = ['x']\nidel = '1m'", "did you mean `idle`?"),
-            ("idle = 300", "; write 300s"),
+            ("idle = 300", "a time needs a number and a unit"),
             ("start = 'up -n 1'", "[\"up\", \"-n\", \"1\"]"),
             ("min =\u{a0}1", "no-break space"),
             ("```", "fence"),

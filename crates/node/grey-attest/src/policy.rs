@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use grey_core::Tier;
+use grey_io::text::without_mark;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
@@ -185,8 +186,8 @@ impl TrustPolicy {
         if file.len() > POLICY_BYTES {
             return Err(PolicyError::Size { size: file.len() });
         }
-        let text = core::str::from_utf8(file).map_err(|_| PolicyError::Encoding)?;
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        // Servers of every release read a stored policy, so it is never UTF-16.
+        let text = core::str::from_utf8(without_mark(file)).map_err(|_| PolicyError::Encoding)?;
         let policy: TrustPolicy = toml::from_str(text)
             .map_err(|error| PolicyError::Syntax(error.to_string().trim_end().to_owned()))?;
         let problems = policy.problems();
@@ -317,8 +318,8 @@ impl TrustPolicy {
 }
 
 fn names_minimum_tier(file: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(file);
-    let table = text.trim_start_matches('\u{feff}').parse::<toml::Table>();
+    let text = String::from_utf8_lossy(without_mark(file));
+    let table = text.parse::<toml::Table>();
     table.is_ok_and(|table| table.contains_key("minimum_tier"))
 }
 

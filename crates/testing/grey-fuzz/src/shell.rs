@@ -201,7 +201,8 @@ pub(crate) fn output_pattern(data: &[u8]) {
     let pattern = String::from_utf8_lossy(bytes.slice(120)).into_owned();
     let path = bytes.rest();
     let matched = grey_exec::fuzzing::matches(&pattern, path, 200_000);
-    if !pattern.contains(['*', '?', '[']) {
+    let is_normal = pattern.split('/').all(|part| !["", "."].contains(&part));
+    if is_normal && !pattern.contains(['*', '?', '[', '{', '\\', char::REPLACEMENT_CHARACTER]) {
         assert_eq!(matched, Some(pattern.as_bytes() == path), "a text matches itself only");
     }
     if pattern == "**" && !path.is_empty() {
@@ -216,6 +217,7 @@ pub(crate) fn pattern_corpus() -> Vec<Vec<u8>> {
         ("[!a-c]x?", "dxy"),
         ("[]a]*", "]q"),
         ("a/b", "a/b"),
+        ("{a,b{1..3}}/**.c", "b2/d/e.c"),
         ("**", "x/y"),
     ];
     let input = |(pattern, path): (&str, &str)| {

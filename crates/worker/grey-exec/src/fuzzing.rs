@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::os::fence::Fence;
 use crate::os::system::Consumed;
-use crate::output::pattern::Pattern;
+use crate::output::pattern::OutputPattern;
 use crate::protocol::message::{self, FromShim, ToShim};
 use crate::protocol::plan::{NotStarted, Plan, PlannedInput, REPORT_BYTES as LENGTH, Report, Stage};
 
@@ -39,7 +39,7 @@ pub fn messages() -> Vec<Vec<u8>> {
 
 /// Whether a path matches a pattern; `None` if the budget does not suffice.
 pub fn matches(pattern: &str, path: &[u8], mut budget: u64) -> Option<bool> {
-    Pattern::new(pattern).matches(path, &mut budget).ok()
+    OutputPattern::new(pattern).matches(path, &mut budget).ok()
 }
 
 /// Encoded plans and reports.

@@ -232,8 +232,8 @@ fn first_refusal(
         if (&mut file).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).map_err(unreadable)? == 0 {
             break;
         }
-        let line = String::from_utf8_lossy(&line);
-        let line = line.trim_start_matches('\u{feff}').trim();
+        let line = String::from_utf8_lossy(grey_io::text::without_mark(&line));
+        let line = line.trim();
         if line.is_empty() {
             continue;
         }

@@ -109,15 +109,13 @@ fn without_line_end(mut value: Vec<u8>) -> Vec<u8> {
 
 /// Whether a value is only white space and a byte order mark, as a failed export leaves it.
 fn is_blank(value: &[u8]) -> bool {
-    text::decode(value.to_vec()).is_ok_and(|text| text.trim().is_empty())
+    text::decode(value).is_ok_and(|text| text.trim().is_empty())
 }
 
 /// The value of a text file without the bytes that editors and shells put around it; `None` if it is no text.
 fn trimmed(value: &[u8]) -> Option<String> {
-    let is_utf16 = value.starts_with(b"\xff\xfe") || value.starts_with(b"\xfe\xff");
-    let text =
-        if is_utf16 { text::decode(value.to_vec()).ok()? } else { String::from_utf8(value.to_vec()).ok()? };
-    let is_invisible = |letter: char| letter.is_whitespace() || ['\u{feff}', '\u{200b}'].contains(&letter);
+    let text = text::decode(value).ok()?;
+    let is_invisible = |letter: char| letter.is_whitespace() || letter == '\u{200b}';
     Some(text.trim_matches(is_invisible).to_owned())
 }
 

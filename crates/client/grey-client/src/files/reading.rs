@@ -1,44 +1,19 @@
 //! Reads files as people save them.
 
 use std::fs::File;
-use std::io::{Cursor, Read};
+use std::io::Read;
 use std::path::Path;
 
 use grey_inputs::{read_all, read_bounded};
 use grey_io::text;
+pub use grey_io::text::as_utf8;
 use grey_proof::{Digest, StreamDigest};
 
 use super::object_storage::must_be_local;
 use crate::error::{Error, USAGE};
 
-/// The most bytes of a UTF-16 file, which is converted as a whole.
-const MAX_UTF16_BYTES: u64 = 256 * 1024 * 1024;
-
 pub fn invalid(message: impl Into<String>) -> std::io::Error {
     std::io::Error::new(std::io::ErrorKind::InvalidData, message.into())
-}
-
-/// Drops a byte order mark, and converts UTF-16 text.
-pub fn as_utf8(mut reader: impl Read + Send + 'static) -> std::io::Result<Box<dyn Read + Send>> {
-    let mut mark = Vec::new();
-    reader.by_ref().take(3).read_to_end(&mut mark)?;
-    if mark == [0xEF, 0xBB, 0xBF] {
-        return Ok(Box::new(reader));
-    }
-    let is_utf16 = mark.starts_with(&[0xFF, 0xFE]) || mark.starts_with(&[0xFE, 0xFF]);
-    // `decode` explains UTF-16 without a mark.
-    let is_utf16 = is_utf16 || matches!(mark[..], [0, _, ..] | [_, 0, ..]);
-    let mut whole = Cursor::new(mark).chain(reader);
-    if !is_utf16 {
-        return Ok(Box::new(whole));
-    }
-    let mut bytes = Vec::new();
-    whole.by_ref().take(MAX_UTF16_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_UTF16_BYTES {
-        return Err(invalid("the text is UTF-16 and too long; save it as UTF-8"));
-    }
-    let text = text::decode(bytes).map_err(|error| invalid(error.to_string()))?;
-    Ok(Box::new(Cursor::new(text.into_bytes())))
 }
 
 /// Reads a text file as UTF-8 without a byte order mark. `>` of Windows PowerShell writes UTF-16.

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn script_of_other_system_is_shown_as_task_file() {
+    fn script_of_other_system_is_named() {
         for (text, system) in [
             ("#!/bin/bash\n#SBATCH --mem=1G\n./fit\n", "Slurm"),
             ("job \"a\" {\n  group \"g\" {\n  }\n}\n", "Nomad"),

@@ -133,5 +133,5 @@ pub(super) fn read_text(path: &Path) -> Result<String, LocalError> {
         });
     }
     let bytes = std::fs::read(path).map_err(failed(path))?;
-    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
+    grey_io::text::decode(bytes).map_err(|error| failed(path)(std::io::Error::other(error)))
 }

@@ -1,7 +1,6 @@
 //! The client's side: the step that installs the project, and its repetitions with more files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use grey_files::{Walk, portable};
@@ -226,9 +225,6 @@ impl Note {
     fn write(&self, needs: &BTreeSet<String>) -> std::io::Result<()> {
         let directory = self.file.parent().unwrap_or(&self.file);
         std::fs::create_dir_all(directory)?;
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(&serde_json::to_vec(&(&self.scripts, needs))?)?;
-        file.persist(&self.file)?;
-        Ok(())
+        grey_io::atomic_file::write_cached(&self.file, &serde_json::to_vec(&(&self.scripts, needs))?)
     }
 }

@@ -99,7 +99,9 @@ impl Sources {
 
     /// The text of a file, or nothing. The backend reports a file that it cannot read.
     pub(super) fn text(&self, directory: &str, name: &str) -> String {
-        self.entry(directory, name).and_then(|entry| crate::text::read(&entry.local).ok()).unwrap_or_default()
+        self.entry(directory, name)
+            .and_then(|entry| crate::text::read_for_search(&entry.local).ok())
+            .unwrap_or_default()
     }
 
     /// Marks the files that the builds of these packages probably read.
@@ -133,7 +135,7 @@ impl Sources {
             let (directory, name) = directory_and_name(path);
             let (is_python, is_needed) = (suffix(name) == "py", needs.contains(path));
             if (entry.is_likely && is_among(name, SCRIPTS)) || (is_python && is_needed) {
-                scripts += &crate::text::read(&entry.local).unwrap_or_default();
+                scripts += &crate::text::read_for_search(&entry.local).unwrap_or_default();
                 scripts.push('\n');
             }
             entry.is_shown = is_python || is_needed || entry.is_likely;
@@ -227,7 +229,7 @@ impl Sources {
         let compares = self.entries.iter().any(|(path, entry)| {
             suffix(path) == "py"
                 && (entry.is_likely || needs.contains(path))
-                && crate::text::read(&entry.local)
+                && crate::text::read_for_search(&entry.local)
                     .is_ok_and(|text| text.split(|letter: char| !letter.is_alphanumeric()).any(is_sign))
         });
         let mut by_time: BTreeMap<_, Vec<&String>> = BTreeMap::new();

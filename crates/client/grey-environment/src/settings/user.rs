@@ -82,7 +82,7 @@ impl User {
 
     /// The logins of netrc and of `pixi auth login`, by host. The tools also go on without a file that they cannot read.
     pub fn logins(&self) -> BTreeMap<String, Login> {
-        let read = |variable, name| text::read(&self.path(variable, name)).unwrap_or_default();
+        let read = |variable, name| text::read_for_search(&self.path(variable, name)).unwrap_or_default();
         let mut logins = netrc(&read("NETRC", ".netrc"));
         let stored: BTreeMap<String, serde_json::Value> =
             serde_json::from_str(&read("RATTLER_AUTH_FILE", ".rattler/credentials.json")).unwrap_or_default();

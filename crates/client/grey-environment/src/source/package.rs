@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use grey_io::pattern::{Hidden, Pattern};
 use toml::{Table, Value};
 
 use super::outline::{LocalPackage, Outline, inside, joined};
@@ -38,14 +39,23 @@ pub(super) fn workspace_of(directory: &Path, root: &Path) -> Result<Option<PathB
     Ok(None)
 }
 
+/// The paths that a pattern matches from a directory on. The project's own tool reports a wrong pattern.
+pub(super) fn matches(directory: &Path, pattern: &str) -> Vec<PathBuf> {
+    let Ok(pattern) = Pattern::new(pattern) else { return Vec::new() };
+    let found = pattern.search(directory, Hidden::Matched).unwrap_or_default();
+    found.files.union(&found.directories).map(|path| directory.join(path)).collect()
+}
+
 /// The directories of a workspace's members.
 pub(super) fn members(directory: &Path, table: &Table) -> Vec<PathBuf> {
-    let base = glob::Pattern::escape(directory.to_string_lossy().trim_start_matches(r"\\?\"));
     let matches = |key: &str| -> BTreeSet<PathBuf> {
-        text::strings(text::get(table, key))
-            .filter_map(|pattern| glob::glob(&format!("{base}/{pattern}")).ok())
-            .flat_map(|paths| paths.filter_map(|path| path.ok()?.canonicalize().ok()))
-            .collect()
+        // For uv, a final `**` matches directories.
+        let patterns = text::strings(text::get(table, key)).map(|pattern| match pattern.ends_with("**") {
+            true => format!("{pattern}/*"),
+            false => pattern.to_owned(),
+        });
+        let paths = patterns.flat_map(|pattern| matches(directory, &pattern));
+        paths.filter_map(|path| path.canonicalize().ok()).collect()
     };
     let (all, excluded) = (matches("tool.uv.workspace.members"), matches("tool.uv.workspace.exclude"));
     all.difference(&excluded).filter(|member| member.join("pyproject.toml").is_file()).cloned().collect()

@@ -37,7 +37,8 @@ pub(super) fn has_metadata(file: &Path) -> bool {
         && (file.extension().is_some_and(|extension| extension == "py")
             || (File::open(file).and_then(|mut file| file.read_exact(&mut start)).is_ok()
                 && start == *b"#!"));
-    is_script && text::read(file).is_ok_and(|text| text.lines().any(|line| line.trim_end() == OPENING))
+    is_script
+        && text::read_for_search(file).is_ok_and(|text| text.lines().any(|line| line.trim_end() == OPENING))
 }
 
 /// The TOML of the block, at the line numbers that it has in the script.

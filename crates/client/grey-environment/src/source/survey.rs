@@ -56,17 +56,16 @@ impl Survey {
         files.retain(|file| !(file.ends_with("pyproject.toml") && (is_locked || !names_packages)));
         files.retain(|file| !(file.ends_with("pixi.toml") && root.join("pixi.lock").is_file()));
         if files.is_empty() {
-            let base = glob::Pattern::escape(root.to_string_lossy().trim_start_matches(r"\\?\"));
-            let found = PATTERNS.iter().filter_map(|pattern| glob::glob(&format!("{base}/{pattern}")).ok());
+            let found = PATTERNS.iter().flat_map(|pattern| package::matches(root, pattern));
             let is_of_docs = |file: &PathBuf| {
                 file.parent().is_some_and(|above| above.ends_with("docs") || above.ends_with("doc"))
             };
-            files.extend(found.flatten().flatten().filter(|file| !is_of_docs(file)));
+            files.extend(found.filter(|file| !is_of_docs(file)));
         }
         let active = Installed::active(root);
         let is_of_conda = |file: &PathBuf| file.file_stem().is_some_and(|stem| stem == "environment");
         let includes_pip =
-            |file: &PathBuf| text::read(file).is_ok_and(|text| text.contains("requirements.txt"));
+            |file: &PathBuf| text::read_for_search(file).is_ok_and(|text| text.contains("requirements.txt"));
         let uses_conda = active.as_ref().is_some_and(|active| active.prefix.join("conda-meta").is_dir())
             || files.iter().filter(|file| is_of_conda(file)).any(includes_pip);
         if uses_conda && !is_locked {

@@ -6,13 +6,14 @@ use std::error::Error;
 use std::io::{BufReader, Read};
 use std::time::Duration;
 
+use flate2::bufread::DeflateDecoder;
 use grey_proof::Digest;
+use rawzip::{CompressionMethod, ZipArchive};
 use reqwest::Url;
 use ruzstd::decoding::StreamingDecoder;
 use serde::Deserialize;
 use toml::Value;
 
-use super::zip;
 use crate::error::EnvironmentError;
 use crate::recipe::{Credentials, Login, ToolSettings};
 use crate::text;
@@ -70,7 +71,7 @@ pub(super) fn uv(settings: &ToolSettings, credentials: &Credentials) -> Result<V
             if chosen.is_some() { listed.ok_or("the index has no SHA-256 of the wheel")? } else { digest };
         let wheel = web.verified(base.join(&link.replace("&amp;", "&"))?.as_str(), digest)?;
         unpacked(
-            zip::member(&wheel, |name| name.ends_with(b"/scripts/uv")).ok_or("the wheel has no program")?,
+            zip_member(&wheel, |name| name.ends_with(b"/scripts/uv"))?.ok_or("the wheel has no program")?,
         )
     };
     download().map_err(|failure| explained("uv", &page, &*failure))
@@ -99,7 +100,7 @@ pub(super) fn pixi(settings: &ToolSettings, credentials: &Credentials) -> Result
             _ => listed_pixi(&web, &format!("{channel}linux-{}", ARCH.trim_start_matches("x86_")), &release)?,
         };
         let package = web.verified(&url, &digest)?;
-        let files = zip::member(&package, |name| name.starts_with(b"pkg-")).ok_or("the package is empty")?;
+        let files = zip_member(&package, |name| name.starts_with(b"pkg-"))?.ok_or("the package is empty")?;
         for entry in tar::Archive::new(StreamingDecoder::new(files)?).entries()? {
             let entry = entry?;
             if *entry.path_bytes() == *b"bin/pixi" {
@@ -146,6 +147,24 @@ fn default_index(settings: &ToolSettings) -> &str {
     let index =
         variable.map(String::as_str).or(listed.into_iter().find_map(|url| url?.as_str())).unwrap_or(PYPI);
     index.split_once('=').filter(|(name, _)| !name.contains(':')).map_or(index, |(_, url)| url)
+}
+
+/// The content of the first member of a wheel or a conda package whose name is wanted.
+fn zip_member(archive: &[u8], is_wanted: fn(&[u8]) -> bool) -> Result<Option<Box<dyn Read>>, Failure> {
+    let archive = ZipArchive::from_slice(archive)?;
+    let mut entries = archive.entries();
+    while let Some(entry) = entries.next_entry()? {
+        if !is_wanted(entry.file_path().as_ref()) {
+            continue;
+        }
+        let data = archive.get_entry(entry.wayfinder())?.data().to_vec();
+        return match entry.compression_method() {
+            CompressionMethod::STORE => Ok(Some(Box::new(std::io::Cursor::new(data)))),
+            CompressionMethod::DEFLATE => Ok(Some(Box::new(DeflateDecoder::new(std::io::Cursor::new(data))))),
+            other => Err(format!("the archive has the unknown compression {other:?}").into()),
+        };
+    }
+    Ok(None)
 }
 
 fn unpacked(content: impl Read) -> Result<Vec<u8>, Failure> {

@@ -1,7 +1,6 @@
 //! Runs uv and pixi inside of a build task, with the user's settings.
 
 mod download;
-mod zip;
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};

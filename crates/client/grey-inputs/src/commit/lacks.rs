@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use glob::Pattern;
 use grey_directory::Blob;
 use grey_files::{is_work_tree, local_path};
+use grey_io::pattern::{Hidden, literal, name_matches};
 
 use super::checkout::real;
 use super::objects::{Mode, Objects};
@@ -75,7 +75,8 @@ impl Lack {
         let mut parts = pattern.split('/').filter(|part| !["", "."].contains(part)).peekable();
         // The names before the first wildcard can have `..` and symlinks.
         let mut start = directory.to_owned();
-        while let Some(name) = parts.next_if(|part| Pattern::escape(part) == *part) {
+        while let Some(name) = parts.peek().and_then(|part| literal(part)) {
+            parts.next();
             start.push(name);
         }
         if !self.overlaps(&start) {
@@ -88,7 +89,7 @@ impl Lack {
         for name in below {
             match parts.next() {
                 Some("**") => return true,
-                Some(part) if Pattern::new(part).is_ok_and(|part| part.matches_path(name.as_ref())) => {}
+                Some(part) if name_matches(part, &name.to_string_lossy(), Hidden::Matched) => {}
                 _ => return false,
             }
         }

@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 pub use checkout::Checkout;
 use contents::Pair;
 pub use git::convertible;
-use glob::Pattern;
 use grey_directory::Blob;
 use grey_files::{Exclusions, MAX_RULES_BYTES, Purpose, is_work_tree, local_path, portable};
+use grey_io::pattern::{Hidden, name_matches};
 pub use lacks::Lack;
 use objects::{Mode, Objects};
 use trees::Trees;
@@ -250,7 +250,7 @@ impl Comparer {
     }
 
     /// Notes the files of the commit that match a pattern, and that are not here.
-    fn matches(&mut self, named: &Path, pattern: &str, hidden: bool) -> Compared {
+    fn matches(&mut self, named: &Path, pattern: &str, hidden: Hidden) -> Compared {
         let parts: Vec<&str> = pattern.split('/').filter(|part| !["", "."].contains(part)).collect();
         let (mut open, mut seen) = (vec![(named.to_owned(), &parts[..])], HashSet::new());
         while let Some((directory, parts)) = open.pop() {
@@ -258,13 +258,11 @@ impl Comparer {
             let tree = self.trees.at(&directory)?.filter(|_| seen.insert((directory.clone(), parts.len())));
             let Some((tree, (part, rest))) = tree.zip(parts.split_first()) else { continue };
             let is_deep = *part == "**";
-            let Ok(wanted) = Pattern::new(if is_deep { "*" } else { part }) else { continue };
             open.extend(is_deep.then(|| (directory.clone(), rest)));
             for (name, (mode, _)) in &tree.entries {
                 let path = directory.join(local_path(name));
                 match mode {
-                    _ if !hidden && super::is_hidden_from(part, name) => {}
-                    _ if !wanted.matches(&String::from_utf8_lossy(name)) => {}
+                    _ if !name_matches(part, &String::from_utf8_lossy(name), hidden) => {}
                     Mode::Directory | Mode::Submodule => {
                         open.push((path, if is_deep { parts } else { rest }))
                     }

@@ -24,12 +24,11 @@ pub(super) struct Id(pub(super) Vec<u8>);
 
 impl Id {
     fn parse(text: &str) -> Option<Id> {
-        let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
-        (0..text.len()).step_by(2).map(byte).collect::<Option<_>>().map(Id)
+        hex::decode(text).ok().map(Id)
     }
 
     pub(super) fn text(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(&self.0)
     }
 
     /// A hash of this id's kind, to which the content of an object is still to be added.

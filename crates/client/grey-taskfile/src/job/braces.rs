@@ -3,11 +3,14 @@
 use grey_api::TaskRequest;
 use grey_document::problems::shown;
 use grey_io::suggest::closest_match;
-use grey_request::PATH_PLACEHOLDERS;
+use grey_request::{PATH_PLACEHOLDERS, script_words};
 use serde_json::Value;
 
 /// Programs that give `{}` a meaning of their own.
 const WITH_OWN_BRACES: [&str; 4] = ["find", "xargs", "parallel", "fd"];
+
+/// The most columns that a message lists.
+const MAX_SHOWN_COLUMNS: usize = 8;
 
 /// The task of an array.
 pub(super) struct Array<'a> {
@@ -22,7 +25,7 @@ pub(super) struct Array<'a> {
 }
 
 /// The names between single braces, each with the text before it. `${name}` belongs to a shell.
-fn braced(text: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn braced(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.match_indices('{').zip(text.split('{').skip(1)).filter_map(|((at, _), rest)| {
         let (before, (name, after)) = (&text[..at], rest.split_once('}')?);
         let is_doubled = before.ends_with('{') && after.starts_with('}');
@@ -49,6 +52,11 @@ fn foreign(before: &str, name: &str) -> Option<&'static str> {
         }
         _ => None,
     }
+}
+
+/// Whether the braces of a text belong to a programming language.
+fn is_code(text: &str, is_script: bool) -> bool {
+    is_script || text.contains(".format(")
 }
 
 impl Array<'_> {
@@ -88,8 +96,8 @@ impl Array<'_> {
             let advice = match (is_known, key) {
                 (false, _) => match foreign(before, name) {
                     Some(advice) => advice.to_owned(),
-                    None if !name.contains(char::is_alphabetic) => return None,
-                    None => return self.misspelt_column(name),
+                    // Outside of a script, `stray_placeholder` has refused it.
+                    None => format!("did you mean the column `{}`?", shown(self.meant_column(name)?)),
                 },
                 (true, "workdir") => "change the directory in a script".to_owned(),
                 _ if is_replaced || (self.declines_paths && !is_column) => return None,
@@ -103,18 +111,115 @@ impl Array<'_> {
         texts.find_map(|(key, text)| braced(text).find_map(|(before, name)| of_name(key, before, name)))
     }
 
-    /// The note for braces around a name that is no column. A table may begin with a title, or have lost a column.
-    fn misspelt_column(&self, name: &str) -> Option<String> {
-        let is_name = name.starts_with(char::is_alphabetic)
-            && name.chars().all(|one| one.is_alphanumeric() || " _-".contains(one));
-        let (first, known) = (self.columns.first()?, || self.columns.iter().map(String::as_str));
-        let meant = known().find(|column| column.eq_ignore_ascii_case(name.trim()));
-        let advice = match meant.or_else(|| closest_match(name, known())) {
-            Some(column) => format!("did you mean `{{{}}}`?", shown(column)),
-            None if is_name => format!("the columns begin with `{}`", shown(first)),
-            None => return None,
+    /// The column that a name between braces is nearly.
+    fn meant_column(&self, name: &str) -> Option<&str> {
+        // These characters show alternatives, JSON or code.
+        if !name.contains(char::is_alphabetic) || name.contains([',', ':', '"', '\'', '$', '.']) {
+            return None;
+        }
+        let known = || self.columns.iter().map(String::as_str);
+        known()
+            .find(|column| column.eq_ignore_ascii_case(name.trim()))
+            .or_else(|| closest_match(name, known()))
+    }
+
+    /// Whether a name between braces is written like a placeholder that no column replaces in this key.
+    fn is_stray(&self, key: &str, before: &str, name: &str) -> bool {
+        if self.columns.iter().any(|column| column == name) {
+            return key == "workdir" || (key != "command" && !self.task.placeholders_everywhere);
+        }
+        let is_word = name.starts_with(char::is_alphabetic)
+            && name.chars().all(|letter| letter.is_alphanumeric() || " _-".contains(letter));
+        is_word || foreign(before, name).is_some() || self.meant_column(name).is_some()
+    }
+
+    /// Its texts outside of code, each with its key.
+    fn texts_outside_code(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        // The texts begin with the command.
+        let is_script = script_words(&self.task.command).into_iter().chain(core::iter::repeat(false));
+        let outside = self.texts().zip(is_script).filter(|((_, text), is_script)| !is_code(text, *is_script));
+        outside.map(|(text, _)| text)
+    }
+
+    /// The key and the problem of the first placeholder of a table that would reach the program as text.
+    pub(super) fn stray_placeholder(&self) -> Option<(&'static str, String)> {
+        for (key, text) in self.texts_outside_code() {
+            if let Some((before, name)) = braced(text).find(|(before, name)| self.is_stray(key, before, name))
+            {
+                let problem = self.stray_problem(key, before, name);
+                let joint = if problem.ends_with('?') { " Otherwise" } else { "; or" };
+                let doubled = format!("{{{{{}}}}}", shown(name.trim()));
+                return Some((
+                    key,
+                    format!("`{{{}}}` {problem}{joint} write `{doubled}` for the text itself", shown(name)),
+                ));
+            }
+        }
+        None
+    }
+
+    fn stray_problem(&self, key: &str, before: &str, name: &str) -> String {
+        if self.columns.iter().any(|column| column == name) {
+            let advice = match key {
+                "workdir" => "change the directory in a script".to_owned(),
+                _ => (self.remedy)("everywhere".into()),
+            };
+            return format!("is not replaced in `{key}`; {advice}");
+        }
+        let advice = if let Some(column) = self.meant_column(name) {
+            format!("did you mean `{{{}}}`?", shown(column))
+        } else if let Some(advice) = foreign(before, name) {
+            advice.to_owned()
+        } else if self.columns.is_empty() {
+            "a column is a key of every line of JSON, or a name in the header of a `csv`".to_owned()
+        } else {
+            let names: Vec<String> =
+                self.columns.iter().take(MAX_SHOWN_COLUMNS).map(|name| shown(name)).collect();
+            format!("the columns begin with `{}`", names.join("`, `"))
         };
-        Some(format!("`{{{}}}` is not a column, so it stays as it is; {advice}", shown(name)))
+        format!("is not a column; {advice}")
+    }
+
+    /// The task with `{word}` for each `{{word}}` that no column replaces. A worker does that for the columns.
+    pub(super) fn undoubled(&self) -> Option<TaskRequest> {
+        if !self.texts().any(|(_, text)| text.contains("{{")) {
+            return None;
+        }
+        let mut task = self.task.clone();
+        let is_script = script_words(&task.command);
+        for (word, is_script) in task.command.iter_mut().zip(is_script) {
+            self.undouble("command", word, is_script);
+        }
+        let outputs = task.outputs.iter_mut().chain(&mut task.optional_outputs).chain(&mut task.output_paths);
+        for text in outputs.chain(task.env.values_mut()) {
+            // Columns have the same rules in outputs as in `env`.
+            self.undouble("env", text, false);
+        }
+        if let Some(path) = &mut task.workdir {
+            self.undouble("workdir", path, false);
+        }
+        Some(task)
+    }
+
+    fn undouble(&self, key: &str, text: &mut String, is_script: bool) {
+        if is_code(text, is_script) {
+            return;
+        }
+        let mut single = String::new();
+        let mut rest = text.as_str();
+        while let Some((inside, after)) = rest.split_once("}}") {
+            match inside.rsplit_once("{{") {
+                // `${{ name }}` and `{{ name }}` belong to templates.
+                Some((before, name))
+                    if !before.ends_with('$') && name.trim() == name && self.is_stray(key, before, name) =>
+                {
+                    single.extend([before, "{", name, "}"]);
+                }
+                _ => single.extend([inside, "}}"]),
+            }
+            rest = after;
+        }
+        *text = single + rest;
     }
 
     /// The note for a placeholder that the program would read itself, as in `jq '{id}'` and `find -exec cat {} +`.

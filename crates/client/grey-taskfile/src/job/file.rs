@@ -8,7 +8,8 @@ use grey_inputs::{Error, Inputs, read_bounded};
 use grey_io::text;
 
 use super::builder::{Job, Prepared, build};
-use crate::drafts;
+use super::other_tools;
+use super::released::Rules;
 use crate::keys::reader::Reader;
 use crate::keys::tables::JOB;
 use crate::project::ProjectDefaults;
@@ -32,12 +33,12 @@ pub fn read_piped(
     inputs: Inputs,
     defaults: Option<&ProjectDefaults>,
 ) -> Result<Prepared, Error> {
-    prepare(Path::new("-"), file.format, &file.text, inputs, defaults)
+    prepare(Path::new("-"), file.format, &file.text, inputs, defaults, Rules::Present)
 }
 
-/// The error for standard input with a job of another system, which shows it as a task file.
+/// The error for standard input with a job of another system.
 pub fn of_other_system(text: &str) -> Option<Error> {
-    drafts::of_text(Path::new("-"), text)
+    other_tools::of_text(Path::new("-"), text)
 }
 
 /// Reads a task file, and adds its inputs to `inputs`. Paths in it are relative to its directory.
@@ -57,6 +58,19 @@ pub fn read_in_project(
     inputs: Inputs,
     defaults: Option<&ProjectDefaults>,
 ) -> Result<Prepared, Error> {
+    read_by_rules(path, inputs, defaults, Rules::Present)
+}
+
+/// Like [`read_in_project`], for the verification of a job that may have run by earlier rules.
+///
+/// # Errors
+/// All problems of the file.
+pub fn read_by_rules(
+    path: &Path,
+    inputs: Inputs,
+    defaults: Option<&ProjectDefaults>,
+    rules: Rules,
+) -> Result<Prepared, Error> {
     let bytes = read_bounded(path, MAX_FILE_BYTES)?;
     inputs.note_task_file(path, &bytes);
     let shown = path.display();
@@ -67,7 +81,7 @@ pub fn read_in_project(
     }
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
     let format = Format::of(extension).ok_or_else(|| {
-        drafts::of_text(path, &text).unwrap_or_else(|| {
+        other_tools::of_text(path, &text).unwrap_or_else(|| {
             let error = format!("{shown}: the name of a task file must end in .toml, .yaml or .json");
             let error = Error::usage(error);
             match (interpreter(extension, &text), path.file_name()) {
@@ -79,7 +93,7 @@ pub fn read_in_project(
             }
         })
     })?;
-    prepare(path, format, &text, inputs, defaults)
+    prepare(path, format, &text, inputs, defaults, rules)
 }
 
 /// Makes a job of the text of a task file. `path` is its name in errors, and its directory that of relative paths.
@@ -89,12 +103,13 @@ fn prepare(
     text: &str,
     inputs: Inputs,
     defaults: Option<&ProjectDefaults>,
+    rules: Rules,
 ) -> Result<Prepared, Error> {
     // TOML keeps the line ends of Windows in texts of several lines, where shells take them for part of a word.
     let text = &*text.replace("\r\n", "\n");
     let document =
         syntax::parse(format, text).map_err(|problems| problems::error(path, text, problems, 0))?;
-    if let Some(error) = drafts::of_document(path, &document) {
+    if let Some(error) = other_tools::of_document(path, &document) {
         return Err(error);
     }
     let mut reader = Reader::new(format, &document);
@@ -109,7 +124,7 @@ fn prepare(
         }
     };
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let (prepared, problems) = build(job, format, directory, problems, inputs, defaults);
+    let (prepared, problems) = build(job, format, directory, problems, inputs, defaults, rules);
     problems.into_result(path, text)?;
     Ok(prepared)
 }

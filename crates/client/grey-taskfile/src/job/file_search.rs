@@ -1,209 +1,160 @@
-//! The files that the pattern of `each.files` matches.
+//! The local files that the patterns of `inputs` and `each.files` match.
 
-use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
-use glob::Pattern;
 use grey_document::problems::shown;
-use grey_inputs::{FileIdentity, Inputs, identity, is_hidden_from};
+use grey_inputs::Inputs;
+use grey_io::pattern::{ANY_DEPTH, Hidden, Matches, Pattern, expand_braces};
 
-/// The most directories that a search reads. Links among directories can make very many paths to a few files.
-const MAX_DIRECTORIES: usize = 1_000_000;
+use super::released::{self, Rules};
 
-/// Further braces match only themselves.
-const MAX_ALTERNATIVES: usize = 1_024;
-
-/// A part of a pattern, between its slashes.
-enum Part {
-    Name(PathBuf),
-    Matching(Pattern),
-    /// `**`, which stands for any number of directories.
-    Directories,
-}
-
-#[derive(Default)]
-struct Search {
-    /// Whether wildcards match the dot at the start of a name.
-    hidden: bool,
-    files: BTreeSet<String>,
-    /// Links without a target.
-    dangling: BTreeSet<PathBuf>,
-    /// Directories that match the whole pattern.
-    matching_directories: BTreeSet<PathBuf>,
-    /// The directories that `**` has entered on the way to the present one.
-    entered: Vec<FileIdentity>,
-    directories: usize,
-}
-
-impl Search {
-    /// Follows the `parts` that are left at a path, which is `name` below the task file's directory.
-    fn follow(&mut self, path: &Path, name: &Path, parts: &[Part]) -> Result<(), String> {
-        let Some((part, rest)) = parts.split_first() else { return self.take(path, name) };
-        match part {
-            Part::Name(next) => self.follow(&path.join(next), &name.join(next), rest),
-            _ if !path.is_dir() => Ok(()),
-            Part::Matching(pattern) => {
-                let mut names = self
-                    .entries(path, pattern.as_str())?
-                    .into_iter()
-                    .filter(|next| pattern.matches(&next.to_string_lossy()));
-                names.try_for_each(|next| self.follow(&path.join(&next), &name.join(&next), rest))
-            }
-            Part::Directories => {
-                let real = identity(path).map_err(|error| unreadable(path, &error))?;
-                // A link has led in a circle.
-                if self.entered.contains(&real) {
-                    return Ok(());
-                }
-                self.entered.push(real);
-                self.follow(path, name, rest)?;
-                for next in self.entries(path, "**")? {
-                    self.follow(&path.join(&next), &name.join(&next), parts)?;
-                }
-                self.entered.pop();
-                Ok(())
-            }
-        }
-    }
-
-    /// The names in a directory that this part of the pattern may match.
-    fn entries(&mut self, directory: &Path, part: &str) -> Result<Vec<PathBuf>, String> {
-        self.directories += 1;
-        if self.directories > MAX_DIRECTORIES {
-            return Err(format!(
-                "the search reads more than {MAX_DIRECTORIES} directories; write a narrower pattern"
-            ));
-        }
-        let names = directory
-            .read_dir()
-            .and_then(|entries| entries.map(|entry| Ok(entry?.file_name().into())).collect());
-        let mut names: Vec<PathBuf> = names.map_err(|error| unreadable(directory, &error))?;
-        names.retain(|name| self.hidden || !is_hidden_from(part, name.as_os_str().as_encoded_bytes()));
-        Ok(names)
-    }
-
-    fn take(&mut self, path: &Path, name: &Path) -> Result<(), String> {
-        match path.metadata() {
-            Ok(facts) if facts.is_file() => {
-                let refusal = || format!("the name of {} is not UTF-8 text; rename the file", name.display());
-                self.files.insert(name.to_str().ok_or_else(refusal)?.to_owned());
-            }
-            Ok(facts) => self.matching_directories.extend(facts.is_dir().then(|| name.to_owned())),
-            Err(_) => self.dangling.extend(path.is_symlink().then(|| name.to_owned())),
-        }
-        Ok(())
+/// The words that the braces of a pattern stand for.
+pub(super) fn words(text: &str, rules: Rules) -> Result<Vec<String>, String> {
+    // On Windows, a backslash separates names, also the one in the value of a placeholder.
+    let text = if cfg!(windows) { text.replace(r"[\\]", "/").replace('\\', "/") } else { text.to_owned() };
+    match rules {
+        Rules::Present => expand_braces(&text).map_err(|error| error.to_string()),
+        Rules::Released => Ok(released::words(&text)),
     }
 }
 
-fn unreadable(directory: &Path, error: &std::io::Error) -> String {
-    format!("cannot read {}: {error}", directory.display())
-}
-
-fn parts(pattern: &str) -> Result<Vec<Part>, String> {
-    let mut parts = Vec::new();
-    for component in Path::new(pattern).components().filter(|component| *component != Component::CurDir) {
-        let Component::Normal(name) = component else {
-            return Err("the pattern must stay below the task file's directory".to_owned());
-        };
-        parts.push(match name.to_string_lossy().as_ref() {
-            "**" if matches!(parts.last(), Some(Part::Directories)) => continue,
-            "**" => Part::Directories,
-            text if Pattern::escape(text) == text => Part::Name(name.into()),
-            text => Part::Matching(Pattern::new(text).map_err(|error| error.to_string())?),
-        });
-    }
-    if let Some(Part::Directories) = parts.last() {
-        parts.push(Part::Matching(Pattern::new("*").map_err(|error| error.to_string())?));
-    }
-    Ok(parts)
+pub(super) fn pattern(words: Vec<String>, rules: Rules) -> Result<Pattern, String> {
+    let pattern = match rules {
+        Rules::Present => Pattern::of_words(words),
+        Rules::Released => released::pattern(words),
+    };
+    pattern.map_err(|error| error.to_string())
 }
 
 /// The directory in which the search for a pattern starts.
 pub fn start_of(pattern: &str) -> &str {
-    let plain = pattern.split(['*', '?', '[', '{']).next().unwrap_or(pattern);
+    let plain = pattern.split(['*', '?', '[', '{', '\\']).next().unwrap_or(pattern);
     plain.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
-/// The patterns that braces stand for, as in `*.{jpg,png}`.
-pub fn alternatives(pattern: &str) -> Vec<String> {
-    let mut found = vec![String::new()];
-    let mut rest = pattern;
-    while let Some((before, (inner, after))) =
-        rest.split_once('{').and_then(|(before, open)| Some((before, open.split_once('}')?)))
-    {
-        let is_choice = inner.contains(',') && found.len() * inner.split(',').count() <= MAX_ALTERNATIVES;
-        let words = if is_choice {
-            inner.split(',').map(str::to_owned).collect()
-        } else {
-            vec![format!("{{{inner}}}")]
-        };
-        found = found
-            .iter()
-            .flat_map(|start| words.iter().map(move |word| format!("{start}{before}{word}")))
-            .collect();
-        rest = after;
-    }
-    found.into_iter().map(|start| start + rest).collect()
+/// The search of a directory.
+#[derive(Clone, Copy)]
+pub(super) struct Search<'a> {
+    pub(super) directory: &'a Path,
+    pub(super) rules: Rules,
+    /// They remember each pattern for the comparison with a commit.
+    pub(super) inputs: &'a Inputs,
 }
 
-/// The files and directories below `directory` that a pattern of `inputs` matches, as in a shell.
-pub fn matches(pattern: &str, directory: &Path, inputs: &Inputs) -> Result<Vec<String>, String> {
-    let mut search = Search::default();
-    for pattern in alternatives(pattern) {
-        search.follow(&Path::new(".").join(directory), Path::new(""), &parts(&pattern)?)?;
-        inputs.note_pattern(directory.to_owned(), &pattern, false);
-    }
-    // `**` enters the directories that it matches.
-    let directories = search.matching_directories.iter().filter(|_| !pattern.contains("**"));
-    search.files.extend(directories.map(|name| name.to_string_lossy().into_owned()));
-    Ok(search.files.into_iter().collect())
-}
-
-/// Files below the directory that match, in the order of their names.
-pub fn files(
-    pattern: &str,
-    hidden: bool,
-    directory: &Path,
-    notes: &mut Vec<String>,
-) -> Result<Vec<String>, String> {
-    let (parts, mut search) = (parts(pattern)?, Search { hidden, ..Search::default() });
-    // Only directories match a final slash.
-    if !pattern.ends_with('/') {
-        let top: PathBuf = Path::new(".").join(directory).components().collect();
-        search.follow(&top, Path::new(""), &parts)?;
-        // Names that have the braces themselves come first.
-        if search.files.is_empty() && pattern.contains('{') {
-            for pattern in alternatives(pattern) {
-                search.follow(&top, Path::new(""), &self::parts(&pattern)?)?;
+impl Search<'_> {
+    fn find(self, words: Vec<String>, hidden: Hidden) -> Result<Matches, String> {
+        let pattern = pattern(words, self.rules)?;
+        for word in pattern.words() {
+            if !Path::new(word).components().all(|part| matches!(part, Component::Normal(_))) {
+                return Err("the pattern must stay below the task file's directory".to_owned());
             }
+            let start = start_of(word);
+            self.inputs.note_pattern(self.directory.join(start), &word[start.len()..], hidden);
         }
+        pattern.search(self.directory, hidden).map_err(|error| error.to_string())
     }
-    if let Some(first) = search.dangling.first() {
-        notes.push(format!(
-            "skipped {} symlink(s) without a target, first {}",
-            search.dangling.len(),
-            first.display()
-        ));
+
+    /// The files and directories that a pattern of `inputs` matches.
+    pub(super) fn matches(self, text: &str) -> Result<Vec<String>, String> {
+        let mut found = self.find(words(text, self.rules)?, Hidden::Skipped)?;
+        if self.rules == Rules::Released && text.contains(ANY_DEPTH) {
+            found.directories.clear();
+        }
+        // A directory brings everything in it.
+        let is_outermost =
+            |path: &&PathBuf| !path.ancestors().skip(1).any(|above| found.directories.contains(above));
+        sorted_names(found.files.iter().chain(&found.directories).filter(is_outermost))
     }
-    // `**` enters the directories that it matches.
-    if let Some(first) = search.matching_directories.first().filter(|_| !pattern.contains("**")) {
-        notes.push(format!(
-            "skipped {} directory(ies) that `{}` matches, first {}; `files` takes only files",
-            search.matching_directories.len(),
-            shown(pattern),
-            first.display()
-        ));
+
+    /// The files that the pattern of `each.files` matches.
+    pub(super) fn files(
+        self,
+        text: &str,
+        hidden: Hidden,
+        notes: &mut Vec<String>,
+    ) -> Result<Vec<String>, String> {
+        let mut found = Matches::default();
+        if self.rules == Rules::Released {
+            // Names that had the braces themselves came first, and only directories matched a final slash.
+            found = self.find(vec![text.to_owned()], hidden)?;
+        }
+        if found.files.is_empty() && !(self.rules == Rules::Released && text.ends_with('/')) {
+            found = self.find(words(text, self.rules)?, hidden)?;
+        }
+        if let Some(first) = found.dangling.first() {
+            let count = found.dangling.len();
+            notes.push(format!("skipped {count} symlink(s) without a target, first {}", first.display()));
+        }
+        if let Some(first) = found.directories.first()
+            && !text.contains(ANY_DEPTH)
+        {
+            notes.push(format!(
+                "skipped {} directory(ies) that `{}` matches, first {}; `files` takes only files",
+                found.directories.len(),
+                shown(text),
+                first.display()
+            ));
+        }
+        let folder = start_of(text);
+        if found.files.is_empty() && !folder.is_empty() && !self.directory.join(folder).exists() {
+            notes.push(format!("there is no directory `{}`", shown(folder)));
+        }
+        sorted_names(found.files.iter())
     }
-    let folder = start_of(pattern);
-    if search.files.is_empty() && !folder.is_empty() && !directory.join(folder).exists() {
-        notes.push(format!("there is no directory `{}`", shown(folder)));
+}
+
+/// Paths as texts, in the order of their bytes.
+fn sorted_names<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Result<Vec<String>, String> {
+    let mut names = Vec::new();
+    for path in paths {
+        let Some(name) = path.to_str() else {
+            return Err(format!("the name of {} is not UTF-8 text; rename the file", path.display()));
+        };
+        names.push(name.to_owned());
     }
-    Ok(search.files.into_iter().collect())
+    names.sort_unstable();
+    Ok(names)
 }
 
 #[cfg(all(test, unix))]
 mod tests {
     use super::*;
+
+    fn files(
+        text: &str,
+        hidden: bool,
+        directory: &Path,
+        notes: &mut Vec<String>,
+    ) -> Result<Vec<String>, String> {
+        let hidden = if hidden { Hidden::Matched } else { Hidden::Skipped };
+        Search { directory, rules: Rules::Present, inputs: &Inputs::default() }.files(text, hidden, notes)
+    }
+
+    #[test]
+    fn inputs_match_as_in_bash_and_by_the_released_rules_as_they_did() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(folder.path().join("d/e/e")).unwrap();
+        for name in ["d/a.csv", "d/x.csv", "d/.h.csv", "d/b.json", "d/1", "d/{1..2}", "d/e/f"] {
+            std::fs::write(folder.path().join(name), "").unwrap();
+        }
+        for (text, present, released) in [
+            ("d/[^a].csv", "d/x.csv", "d/a.csv"),
+            ("d/[!a].csv", "d/x.csv", "d/x.csv"),
+            ("d/*.{csv,json}", "d/a.csv d/b.json d/x.csv", "d/a.csv d/b.json d/x.csv"),
+            ("d/{1..2}*", "d/1", "d/{1..2}"),
+            ("d/[[:digit:]]", "d/1", ""),
+            ("**/e", "d/e", ""),
+        ] {
+            let found = [Rules::Present, Rules::Released].map(|rules| {
+                let search = Search { directory: folder.path(), rules, inputs: &Inputs::default() };
+                search.matches(text).unwrap().join(" ")
+            });
+            assert_eq!(found, [present, released], "{text}");
+        }
+        let refusal = |text| files(text, false, folder.path(), &mut Vec::new()).unwrap_err();
+        assert!(refusal("d/**.csv").contains("`**` must be a whole part"));
+        assert!(refusal("{d,..}/*").contains("must stay below"));
+    }
 
     #[test]
     fn search_without_files_names_a_missing_directory() {

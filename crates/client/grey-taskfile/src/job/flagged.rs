@@ -121,7 +121,7 @@ impl FlaggedTask {
             task.insert("workdir".to_owned(), below.into());
             // The worker looks for outputs from the top of the project, and of $GREY_OUT.
             let uses_out = command.iter().any(|word| word.contains(grey_variables::OUT));
-            let pattern = if uses_out { String::new() } else { glob::Pattern::escape(self.below()) };
+            let pattern = if uses_out { String::new() } else { grey_io::pattern::escape(self.below()) };
             for (key, prefix) in
                 [("outputs", &*pattern), ("optional_outputs", &*pattern), ("output_paths", self.below())]
             {

@@ -7,6 +7,7 @@ use grey_directory::MAX_FILES;
 use grey_document::problems::shown;
 use grey_document::spelling::written;
 use grey_document::syntax::Format;
+use grey_io::pattern::Pattern;
 use grey_request::IN_PLACE;
 use serde_json::json;
 
@@ -29,7 +30,8 @@ pub(super) fn is_of_earlier_job(name: &str) -> bool {
 /// Whether a pattern names one file. A name without an extension may be a directory, and directories merge.
 fn is_name(task: &TaskRequest, pattern: &str) -> bool {
     let has_item = task.placeholders_everywhere && pattern.contains('{');
-    !has_item && !pattern.contains(['*', '?', '[']) && std::path::Path::new(pattern).extension().is_some()
+    let is_plain = Pattern::new(pattern).is_ok_and(|parsed| parsed.names(pattern));
+    !has_item && is_plain && std::path::Path::new(pattern).extension().is_some()
 }
 
 /// The problems of a job's gathered inputs, each with the position of the task that gets the files.

@@ -9,14 +9,17 @@ use grey_document::problems::shown;
 use grey_document::spelling::written;
 use grey_document::syntax::Format;
 use grey_inputs::{Inputs, Upload, read_bounded};
-use grey_io::text;
+use grey_io::pattern::Hidden;
 use grey_request::{IN_PLACE, ListedItem, limits, parse_item};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
-use super::file_search::{alternatives, files, start_of};
+use super::file_search::{Search, start_of};
+use super::mentions::Mentions;
 use super::places::Places;
+use super::released::{self, Rules};
 use super::sweep::{self, Axis, Rows};
+use super::table::{self, json_lines};
 use crate::keys::advice::is_table;
 use crate::keys::rules::ends;
 use crate::keys::tables::MAX_ITEMS;
@@ -32,6 +35,8 @@ pub struct Each {
     pub lines: Option<String>,
     pub items: Option<Vec<String>>,
     pub csv: Option<String>,
+    pub encoding: Option<String>,
+    pub separator: Option<String>,
     pub grid: Option<Vec<(String, Axis)>>,
     pub from: Option<String>,
     #[serde(default)]
@@ -54,9 +59,41 @@ pub enum Items {
         lines: Vec<u8>,
         count: u32,
         columns: Vec<String>,
+        /// Whether its author may expect columns, even if it has none.
+        is_table: bool,
     },
     /// The server finds the items.
     OfOtherTasks,
+}
+
+/// The task file in which an `each` stands.
+#[derive(Clone, Copy)]
+pub struct Origin<'a> {
+    pub directory: &'a Path,
+    pub rules: Rules,
+    pub mentions: &'a Mentions,
+}
+
+impl From<Rows> for Items {
+    fn from(Rows { columns, lines, count }: Rows) -> Items {
+        Items::List { lines, count, columns, is_table: true }
+    }
+}
+
+/// The list of these items.
+fn listed(
+    items: impl IntoIterator<Item = impl Serialize>,
+    columns: Vec<String>,
+    is_table: bool,
+) -> Result<Items, String> {
+    let mut lines = Vec::new();
+    let mut count = 0;
+    for item in items {
+        serde_json::to_writer(&mut lines, &item).map_err(|error| error.to_string())?;
+        lines.push(b'\n');
+        count += 1;
+    }
+    Ok(Items::List { lines, count: counted(count)?, columns, is_table })
 }
 
 fn counted(count: u64) -> Result<u32, String> {
@@ -125,88 +162,152 @@ impl Each {
     /// The problem with the value of `key`.
     pub fn read(
         self,
-        directory: &Path,
+        origin: Origin<'_>,
         given: &[InputRequest],
         inputs: &mut Inputs,
         notes: &mut Vec<String>,
     ) -> Result<Items, String> {
-        let (mut lines, mut count) = (Vec::new(), 0);
-        let mut add = |item: serde_json::Result<Vec<u8>>| {
-            lines.extend_from_slice(&item.map_err(|error| error.to_string())?);
-            lines.push(b'\n');
-            count += 1;
-            Ok::<(), String>(())
-        };
         if [&self.files, &self.lines, &self.csv].into_iter().flatten().any(|path| is_object(path)) {
             return Err("only local files can be items; name objects in `inputs`".to_owned());
         }
-        let of_rows = |Rows { columns, lines, count }| Items::List { lines, count, columns };
+        self.check_file_keys(origin.rules)?;
         if self.from.is_some() || !self.after.is_empty() {
-            return Ok(Items::OfOtherTasks);
+            Ok(Items::OfOtherTasks)
         } else if let Some(axes) = self.grid {
-            return sweep::grid(axes).map(of_rows);
-        } else if let Some(path) = &self.csv {
-            let bytes = read_bounded(&directory.join(path), MAX_LIST_BYTES).map_err(|error| error.message)?;
-            inputs.note_list(directory.join(path), &bytes);
-            let mut own = Vec::new();
-            let rows = sweep::table(bytes, &mut own).map_err(|problem| format!("{path}: {problem}"))?;
-            notes.extend(own.into_iter().map(|note| format!("{path}: {note}")));
-            return Ok(of_rows(rows));
+            sweep::grid(axes).map(Items::from)
+        } else if let Some(path) = self.csv.as_ref().or(self.lines.as_ref()) {
+            let local = origin.directory.join(path);
+            let bytes = read_bounded(&local, MAX_LIST_BYTES).map_err(|error| error.message)?;
+            inputs.note_list(local, &bytes);
+            self.of_file(path, &bytes, origin, notes)
         } else if let Some(numbers) = self.numbers() {
             notes.extend(self.range.as_deref().and_then(dropped_zeros));
-            return numbers;
+            numbers
         } else if let Some(pattern) = &self.files {
-            let (places, mut clash) = (Places::of(given), None);
-            let hidden = self.hidden.unwrap_or(true);
-            let mut names = files(pattern, hidden, directory, notes)?;
-            let start = start_of(pattern);
-            for below in alternatives(pattern.strip_prefix(start).unwrap_or(pattern)) {
-                inputs.note_pattern(directory.join(start), &below, hidden);
-            }
-            // Otherwise the results of one run are samples of the next, unless the pattern asks for them.
-            let real =
-                |name: &str| Path::new(".").join(directory).join(name).canonicalize().unwrap_or_default();
-            if let Some(results) = inputs.results_directory().filter(|top| !real(start).starts_with(top)) {
-                let count = names.extract_if(.., |name| real(name).starts_with(results)).count();
-                notes.extend(
-                    (count > 0).then(|| format!("skipped {count} file(s) in the directory of --results")),
-                );
-            }
-            for name in names {
-                let file = inputs.add_item(&directory.join(&name), &name).map_err(|error| error.message)?;
-                clash = clash.or_else(|| places.clash(&file, inputs));
-                add(serde_json::to_vec(&file))?;
-            }
-            // The tasks of the other items succeed.
-            notes.extend(clash);
-        } else if let Some(path) = &self.lines {
-            let bytes = read_bounded(&directory.join(path), MAX_LIST_BYTES).map_err(|error| error.message)?;
-            inputs.note_list(directory.join(path), &bytes);
-            let text = text::decode(bytes).map_err(|error| format!("{path}: {error}"))?;
-            // Spreadsheets for macOS end the lines of a CSV file with a carriage return alone.
-            let text = if text.contains('\n') { text } else { text.replace('\r', "\n") };
-            if is_table(path) {
-                notes.push(format!("{path}: `lines` makes a task of each line, also of a header; `csv` reads its rows and columns"));
-            }
-            let is_blank = |line: &&str| line.trim().is_empty();
-            let blank = text.lines().filter(is_blank).count();
-            if blank > 0 {
-                notes.push(format!("{path}: skipped {blank} blank line(s)"));
-            }
-            let mut spaced =
-                (1..).zip(text.lines()).filter(|(_, line)| !is_blank(line) && line.trim_end() != *line);
-            if let Some((first, _)) = spaced.next() {
-                let count = spaced.count() + 1;
-                notes.push(format!("{path}: {count} item(s) end with white space, which they keep; the first is in line {first}"));
-            }
-            check(text.lines(), |number| format!("line {number} of {path}"))?;
-            text.lines().filter(|line| !is_blank(line)).map(serde_json::to_vec).try_for_each(add)?;
+            let hidden = if self.hidden == Some(false) { Hidden::Skipped } else { Hidden::Matched };
+            let search = Search { directory: origin.directory, rules: origin.rules, inputs };
+            let mut names = search.files(pattern, hidden, notes)?;
+            skip_results(&mut names, origin.directory, pattern, inputs, notes);
+            of_files(&names, origin.directory, given, inputs, notes)
         } else {
             check(self.items.iter().flatten().map(String::as_str), |number| format!("item {number}"))?;
-            self.items.iter().flatten().map(serde_json::to_vec).try_for_each(add)?;
+            listed(self.items.iter().flatten(), Vec::new(), false)
         }
-        Ok(Items::List { lines, count: counted(count)?, columns: Vec::new() })
     }
+
+    /// Checks that the keys which describe a file have one.
+    fn check_file_keys(&self, rules: Rules) -> Result<(), String> {
+        if self.separator.is_some() && self.csv.is_none() {
+            return Err("`separator` needs `csv`".to_owned());
+        }
+        if self.encoding.is_some() && self.csv.is_none() && self.lines.is_none() {
+            return Err("`encoding` needs `csv` or `lines`".to_owned());
+        }
+        if rules == Rules::Released && (self.encoding.is_some() || self.separator.is_some()) {
+            return Err("Grey 0.5.0 has no keys `encoding` and `separator`".to_owned());
+        }
+        Ok(())
+    }
+
+    /// The items of the file that `csv` or `lines` names.
+    fn of_file(
+        &self,
+        path: &str,
+        bytes: &[u8],
+        origin: Origin<'_>,
+        notes: &mut Vec<String>,
+    ) -> Result<Items, String> {
+        let in_file = |problem: String| format!("{path}: {problem}");
+        let is_csv = self.csv.is_some();
+        if is_csv && origin.rules == Rules::Released {
+            return released::table(bytes).map(Items::from).map_err(in_file);
+        }
+        let text = table::decode(bytes, self.encoding.as_deref()).map_err(in_file)?;
+        // Spreadsheets for macOS end the lines with a carriage return alone.
+        let text = if text.contains('\n') { text } else { text.replace('\r', "\n") };
+        let is_json = json_lines::is_json_lines(&text);
+        if is_csv && !is_json {
+            return table::rows(&text, self.separator.as_deref(), origin.mentions)
+                .map(Items::from)
+                .map_err(in_file);
+        }
+        let may_have_columns =
+            is_csv || (origin.rules == Rules::Present && self.placeholders.as_deref() != Some("off"));
+        let mut columns = Vec::new();
+        if is_json && may_have_columns {
+            columns = json_lines::columns(&text, origin.mentions).map_err(in_file)?;
+            // A task of `lines` may only want the whole line, whose other keys need not fit into variables.
+            columns.retain(|column| is_csv || origin.mentions.has(column));
+        }
+        if !is_json && is_table(path) {
+            notes.push(format!(
+                "{path}: `lines` makes a task of each line, also of a header; `csv` reads its rows and columns"
+            ));
+        }
+        note_white_space(path, &text, notes);
+        check(text.lines(), |number| format!("line {number} of {path}"))?;
+        let lines = text.lines().filter(|line| !line.trim().is_empty());
+        listed(lines, columns, may_have_columns && (json_lines::has_objects(&text) || is_table(path)))
+    }
+}
+
+/// Notes the lines of a list that are blank, and those that end with white space.
+fn note_white_space(path: &str, text: &str, notes: &mut Vec<String>) {
+    let is_blank = |line: &&str| line.trim().is_empty();
+    let blank = text.lines().filter(is_blank).count();
+    if blank > 0 {
+        notes.push(format!("{path}: skipped {blank} blank line(s)"));
+    }
+    let mut spaced = (1..).zip(text.lines()).filter(|(_, line)| !is_blank(line) && line.trim_end() != *line);
+    if let Some((first, _)) = spaced.next() {
+        let count = spaced.count() + 1;
+        notes.push(format!(
+            "{path}: {count} item(s) end with white space, which they keep; the first is in line {first}"
+        ));
+    }
+}
+
+/// Keeps the results of one run from becoming items of the next, unless the pattern asks for them.
+fn skip_results(
+    names: &mut Vec<String>,
+    directory: &Path,
+    pattern: &str,
+    inputs: &Inputs,
+    notes: &mut Vec<String>,
+) {
+    let Some(results) = inputs.results_directory() else { return };
+    let is_result = |name: &str| {
+        let real = Path::new(".").join(directory).join(name).canonicalize();
+        real.is_ok_and(|real| real.starts_with(results))
+    };
+    if is_result(start_of(pattern)) {
+        return;
+    }
+    let count = names.extract_if(.., |name| is_result(name)).count();
+    if count > 0 {
+        notes.push(format!("skipped {count} file(s) in the directory of --results"));
+    }
+}
+
+/// The items of files, which become inputs.
+fn of_files(
+    names: &[String],
+    directory: &Path,
+    given: &[InputRequest],
+    inputs: &mut Inputs,
+    notes: &mut Vec<String>,
+) -> Result<Items, String> {
+    let places = Places::of(given);
+    let mut clash = None;
+    let mut files = Vec::new();
+    for name in names {
+        let file = inputs.add_item(&directory.join(name), name).map_err(|error| error.message)?;
+        clash = clash.or_else(|| places.clash(&file, inputs));
+        files.push(file);
+    }
+    // The tasks of the other items succeed.
+    notes.extend(clash);
+    listed(files, Vec::new(), false)
 }
 
 /// The texts of the items of an array, if they are known before it runs.

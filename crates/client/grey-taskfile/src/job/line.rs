@@ -27,19 +27,18 @@ pub fn translated(line: &str) -> Result<Option<String>, String> {
         return Ok(None);
     }
     if let Err(error) = distinct_keys::check(line) {
-        let message = error.to_string();
-        let message = message.split(" at line ").next().unwrap_or_default();
+        let message = syntax::json_problem(line, &error).message;
         return Err(match error.classify() {
             Category::Eof => {
                 "the task does not end on its line; write each task on one line, or submit a task file \
                               by its name"
                     .to_owned()
             }
-            Category::Data => message.to_owned(),
+            Category::Data => message,
             _ => {
                 let cause =
                     syntax::parse(Format::Json, line).err().and_then(|problems| problems.into_iter().next());
-                format!("it is not valid JSON: {}", cause.as_ref().map_or(message, |cause| &cause.message))
+                format!("it is not valid JSON: {}", cause.map_or(message, |cause| cause.message))
             }
         });
     }

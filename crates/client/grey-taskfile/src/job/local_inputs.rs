@@ -9,7 +9,8 @@ use grey_document::problems::shown;
 use grey_inputs::{Error, Inputs};
 use grey_request::{PathTemplate, amount};
 
-use super::file_search::{alternatives, matches, start_of};
+use super::file_search::{Search, start_of, words};
+use super::released::Rules;
 
 /// The size of an input in a request, beside its path.
 const INPUT_BYTES: usize = 128;
@@ -31,8 +32,8 @@ fn is_outside(path: &str) -> bool {
     path.starts_with('/') || path.starts_with("~/") || path.split('/').any(|part| part == "..")
 }
 
-fn has_wildcards(path: &str) -> bool {
-    path.contains(['*', '?', '[']) || alternatives(path).len() > 1
+fn has_wildcards(path: &str, rules: Rules) -> bool {
+    path.contains(['*', '?', '[', '\\']) || !words(path, rules).is_ok_and(|words| words == [path])
 }
 
 /// A value of `inputs` that names local files or objects.
@@ -41,6 +42,7 @@ pub(super) struct LocalInput<'a> {
     pub(super) directory: &'a Path,
     pub(super) path: &'a str,
     pub(super) to: Option<&'a str>,
+    pub(super) rules: Rules,
 }
 
 /// A path of a task file: relative to its directory, unless it names an object or begins with `~/`.
@@ -67,13 +69,13 @@ impl LocalInput<'_> {
     /// Adds the path if it exists, and otherwise the matches of `pattern`.
     fn add_or_match(&self, pattern: &str, inputs: &mut Inputs) -> Result<(), String> {
         let local = resolved(self.directory, self.path);
-        if local.symlink_metadata().is_ok() || is_object(self.path) || !has_wildcards(pattern) {
+        if local.symlink_metadata().is_ok() || is_object(self.path) || !has_wildcards(pattern, self.rules) {
             return inputs.add(&local, Path::new(&self.place(&local)?)).map_err(said);
         }
         let start = start_of(pattern);
         let below = pattern.strip_prefix(start).unwrap_or(pattern).trim_start_matches('/');
         let top = resolved(self.directory, &pattern[..pattern.len() - below.len()]);
-        let names = matches(below, &top, inputs)?;
+        let names = Search { directory: &top, rules: self.rules, inputs }.matches(below)?;
         if names.is_empty() {
             return Err(format!("no file matches `{}`", shown(self.path)));
         }

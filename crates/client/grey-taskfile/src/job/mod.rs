@@ -16,17 +16,23 @@ mod items;
 mod line;
 mod local_inputs;
 mod mapped;
+mod mentions;
+mod other_tools;
 mod places;
 mod project_files;
+mod released;
 mod sweep;
-mod table_faults;
+mod table;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod version_tests;
 
 pub use builder::{Prepared, ScheduleSettings};
-pub use file::{MAX_FILE_BYTES, PipedFile, of_other_system, read, read_in_project, read_piped};
+pub use file::{
+    MAX_FILE_BYTES, PipedFile, of_other_system, read, read_by_rules, read_in_project, read_piped,
+};
 pub use flagged::FlaggedTask;
 pub use line::{check_line, translated};
 pub use mapped::{map_by_item, map_lines, map_warning};
+pub use released::Rules;

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use glob::Pattern;
 use grey_document::problems::shown;
 use grey_inputs::{Inputs, ProjectPart, read_bounded};
+use grey_io::pattern::Pattern;
 
-use super::file_search::alternatives;
+use super::file_search::{pattern, words};
+use super::released::Rules;
 
 const MAX_MANIFEST_BYTES: u64 = 16 << 20;
 
@@ -31,7 +32,23 @@ impl Projects {
 
 /// The pattern for the files that an output can name with any item. `None` if it has only wildcards: `*` means
 /// whatever the task writes, and not the whole project.
-pub(super) fn declared(output: &str) -> Option<Pattern> {
+pub(super) fn declared(output: &str, rules: Rules) -> Option<Pattern> {
+    let words = match rules {
+        // The check of the request reports a wrong pattern.
+        Rules::Present => words(output, rules).ok()?,
+        // Outputs had no alternatives.
+        Rules::Released => vec![output.to_owned()],
+    };
+    let mut words: Vec<String> = words.iter().map(|word| with_wildcards(word)).collect();
+    words.retain(|word| word.contains(|letter| !"*/.".contains(letter)));
+    if words.is_empty() {
+        return None;
+    }
+    pattern(words, rules).ok()
+}
+
+/// An output with wildcards in place of its placeholders.
+fn with_wildcards(output: &str) -> String {
     let output = ["{}", "{.}"].iter().fold(output.replace("{//}", "**"), |text, path| {
         if text.starts_with(path) {
             text.replacen(path, "**/*", 1)
@@ -51,18 +68,17 @@ pub(super) fn declared(output: &str) -> Option<Pattern> {
         }
         name
     };
-    let pattern = Vec::from_iter(pattern.split('/').map(|name| single(name.to_owned()))).join("/");
-    let is_specific = pattern.contains(|letter| !"*/.".contains(letter));
-    is_specific.then(|| Pattern::new(&pattern).or_else(|_| Pattern::new(&Pattern::escape(&pattern))).ok())?
+    Vec::from_iter(pattern.split('/').map(|name| single(name.to_owned()))).join("/")
 }
 
-/// The patterns for an entry of `project_files`.
-pub(super) fn selected(top: &Path, listing: &Listing, entry: &str) -> Result<Vec<Pattern>, String> {
-    let texts = if listing.contains_key(entry) { vec![Pattern::escape(entry)] } else { alternatives(entry) };
-    let patterns: Result<Vec<_>, _> = texts.iter().map(|text| Pattern::new(text)).collect();
-    let patterns = patterns.map_err(|error| error.to_string())?;
-    if listing.keys().any(|path| patterns.iter().any(|pattern| ProjectPart::selects(pattern, path))) {
-        return Ok(patterns);
+/// The pattern for an entry of `project_files`.
+pub(super) fn selected(top: &Path, listing: &Listing, entry: &str, rules: Rules) -> Result<Pattern, String> {
+    if listing.contains_key(entry) {
+        return Ok(Pattern::of_path(entry));
+    }
+    let pattern = pattern(words(entry, rules)?, rules)?;
+    if listing.keys().any(|path| ProjectPart::selects(&pattern, path)) {
+        return Ok(pattern);
     }
     let entry_shown = shown(entry);
     Err(match top.join(entry).symlink_metadata() {
@@ -88,7 +104,7 @@ pub(super) fn own_packages(top: &Path, listing: &Listing) -> Vec<Pattern> {
         !Path::new(package).ends_with("tests") && parent.iter().chain(&above_src).any(is_installed)
     };
     let packages = listing.keys().filter_map(|path| path.strip_suffix("/__init__.py")).filter(is_own);
-    packages.filter_map(|package| Pattern::new(&Pattern::escape(package)).ok()).collect()
+    packages.map(Pattern::of_path).collect()
 }
 
 /// The files of a part of a project that are among `outputs`.
@@ -114,12 +130,14 @@ mod tests {
             ("{.}.out", "**/*.out"),
             ("out/{}", "out/**/*"),
             ("{a}{b}.csv", "*.csv"),
-            ("a[", "a[[]"),
+            ("a[", "a["),
+            ("{/.}.{csv,json}", "*.csv *.json"),
             ("**", ""),
             ("{/}", ""),
             ("*.*", ""),
         ] {
-            assert_eq!(declared(output).map(|pattern| pattern.to_string()).unwrap_or_default(), expected);
+            let words = declared(output, Rules::Present).map(|pattern| pattern.words().join(" "));
+            assert_eq!(words.unwrap_or_default(), expected);
         }
     }
 }

@@ -191,7 +191,7 @@ fn usual_mistakes_have_a_remedy() {
             "write \"r-*.txt\"",
         ),
         ("a.yaml", "version: 1\ntask:\n- command: [a]\n  outputs: ['${GREY_OUT}/r']\n", "write \"r\""),
-        ("a.yaml", "# Nothing.\n", "`version` is missing; write version: 1"),
+        ("a.yaml", "# Nothing.\n", "`version` is missing; write version: 2"),
         ("a.toml", "version = 1\ntask = [{ command = [\"C:\\data\"] }]\n", "write the text in single quotes"),
         (
             "a.yaml",
@@ -199,7 +199,7 @@ fn usual_mistakes_have_a_remedy() {
             "labels of the job belong outside of `task`",
         ),
         ("a.yaml", "version: 1\ntask:\n- command: [a]\n  timeout: 5x\n", "an example is timeout: \"10m\""),
-        ("a.yaml", "version: 1\ntask:\n- command: [a]\n  timeout: 1h30\n", "write timeout: \"1h30m\""),
+        ("a.yaml", "version: 1\ntask:\n- command: [a]\n  timeout: 1h30\n", "such as 30s, 500ms or 1h30m"),
     ] {
         let message = prepared(directory.path(), name, text).map(drop).unwrap_err().message;
         assert!(message.contains(expected), "{expected}: {message}");
@@ -395,7 +395,7 @@ fn all_problems_are_reported_with_line_field_and_replacement() {
         assert!(line.starts_with(said), "{line}\n{said}");
     }
     assert_eq!(lines.len(), 8, "{message}");
-    assert!(lines[2].ends_with("write memory: \"512MiB\""), "{message}");
+    assert!(lines[2].ends_with("an example is memory: \"256MiB\""), "{message}");
     let text = "version = 1\n[[task]]\nname = \"a\"\ncommand = [\"x\"]\nstdin = \"none\"\neach = { files = \"*.none\" }\n[[task]]\ncommand = [\"y\"]\nafter = [\"b\", \"a\"]\ninputs = [\"gone.csv\", \"*.csv\"]\n";
     let message = prepared(directory.path(), "job.toml", text).err().unwrap().message;
     for said in [
@@ -433,7 +433,7 @@ fn all_syntax_errors_of_a_toml_file_are_reported() {
     let text = "version = 1\nversion = 1\n[[task]]\ncommand = [\"x\"]\ncpu = 500m\n";
     let message = prepared(directory.path(), "job.toml", text).err().unwrap().message;
     assert!(
-        message.contains("line 2: duplicate key") && message.contains("line 5: texts need quotes"),
+        message.contains("line 2: duplicate key") && message.contains("line 5: string values must be quoted"),
         "{message}"
     );
 }

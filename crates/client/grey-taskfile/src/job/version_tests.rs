@@ -67,8 +67,6 @@ fn task_of_version_2_gets_its_index_only_if_it_asks() {
 #[test]
 fn braces_that_may_surprise_get_a_note() {
     for (version, task, said) in [
-        (1, "each: {grid: {s: 1}}, command: [x], env: {N: 'run-{s}'}", "`{s}` in `env`"),
-        (1, "each: {grid: {s: 1}}, command: [x], optional_outputs: ['{s}.txt']", "everywhere"),
         (1, "each: {files: 'p/*'}, command: [cat, '{}']", "placeholders: true"),
         (1, "each: [{lr: 1}], command: [x, '{lr}']", "everywhere"),
         (1, "each: {grid: {id: 1}}, command: [jq, -c, '{id}']", "write `{{id}}`"),
@@ -83,6 +81,24 @@ fn braces_that_may_surprise_get_a_note() {
     ] {
         let notes = prepared(&format!("version: {version}\ntask: [{{{task}}}]")).notes.concat();
         assert!(notes.contains(said) && notes.is_empty() == said.is_empty(), "{task}: {notes}");
+    }
+}
+
+#[test]
+fn column_that_version_1_would_not_replace_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("job.yaml");
+    for (keys, said) in [
+        ("env: {N: 'run-{s}'}", "`{s}` is not replaced in `env`"),
+        ("optional_outputs: ['{s}.txt']", "placeholders: \"everywhere\""),
+    ] {
+        std::fs::write(
+            &path,
+            format!("version: 1\ntask: [{{each: {{grid: {{s: 1}}}}, command: [x], {keys}}}]"),
+        )
+        .unwrap();
+        let message = read(&path, Inputs::default()).map(drop).unwrap_err().message;
+        assert!(message.contains(said), "{message}");
     }
 }
 

@@ -1,7 +1,6 @@
 //! Amounts with units in task files.
 
-use grey_document::words;
-use grey_io::units::{duration_ms, size_bytes};
+use grey_io::units::{cpu_millicores, duration_ms, size_bytes};
 use grey_request::{amount, limits};
 
 use super::shape::Amount;
@@ -17,15 +16,10 @@ const CARDS_PATTERN: &str = r"^\s*\+?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)
 
 pub static CORES: Amount = Amount {
     kind: "number of cores",
-    parse: words::cpu_millicores,
+    parse: cpu_millicores,
     from: 0,
     to: limits::RESOURCE_TOTAL,
     written: |millicores| format!("{millicores}m"),
-    repaired: |text| {
-        let (number, unit) = words::parts(text);
-        let is_cores = ["", "core", "cores", "cpu", "cpus"].contains(&unit.as_str());
-        is_cores.then_some(number).filter(|number| words::cpu_millicores(number).is_ok())
-    },
     may_be_number: true,
     example: "500m",
     pattern: CORES_PATTERN,
@@ -34,7 +28,7 @@ pub static CORES: Amount = Amount {
 
 pub static GPUS: Amount = Amount {
     kind: "number of GPUs",
-    parse: |text| match words::cpu_millicores(text) {
+    parse: |text| match cpu_millicores(text) {
         Ok(milli) if !text.contains('m') => Ok(milli),
         _ => Err("a number of GPUs such as 2, or a fraction of one such as 0.25, is expected".to_owned()),
     },
@@ -46,7 +40,6 @@ pub static GPUS: Amount = Amount {
             .trim_end_matches('.')
             .to_owned()
     },
-    repaired: |_| None,
     may_be_number: true,
     example: "0.25",
     pattern: CARDS_PATTERN,
@@ -64,7 +57,6 @@ const fn size(to: u64) -> Amount {
             let text = amount::size(bytes).replace(' ', "");
             if size_bytes(&text) == Ok(bytes) { text } else { format!("{bytes}B") }
         },
-        repaired: words::repaired_size,
         may_be_number: false,
         example: "256MiB",
         pattern: SIZE_PATTERN,
@@ -82,7 +74,6 @@ const fn time(from: u64, to: u64) -> Amount {
         from,
         to,
         written: |time_ms| amount::time(time_ms).replace(' ', ""),
-        repaired: words::repaired_time,
         may_be_number: false,
         example: "10m",
         pattern: TIME_PATTERN,

@@ -1,6 +1,5 @@
 //! The flags of `grey run` that set keys of its task.
 
-use grey_document::words::with_advice;
 use serde_json::Value as Json;
 
 use super::options::SUBJECTS;
@@ -88,9 +87,7 @@ impl TaskFlag {
     pub fn parse(&self, text: &str) -> Result<Json, String> {
         match (self.flag.form, &self.field.shape) {
             (Form::Own(parse), _) => parse(text),
-            (_, Shape::Amount(amount)) => (amount.parse)(text)
-                .map(Json::from)
-                .map_err(|reason| with_advice(reason, (amount.repaired)(text))),
+            (_, Shape::Amount(amount)) => (amount.parse)(text).map(Json::from),
             (_, Shape::Whole(from, to)) => {
                 let number = text.parse::<u64>().ok().filter(|number| (from..=to).contains(&number));
                 number
@@ -129,8 +126,8 @@ mod tests {
     #[test]
     fn wrong_value_is_refused_with_the_right_form() {
         for (long, text, said) in [
-            ("disk", "16G", "; write 16GiB"),
-            ("stop-grace", "02:00:00", "; write 2h"),
+            ("disk", "16G", "Ki, Mi, Gi, Ti"),
+            ("stop-grace", "02:00:00", "1h30m; units: ms, s, m, min, h, d"),
             ("open-files", "3", "from 16 to 1048576 is expected"),
             ("priority", "256", "from 0 to 255 is expected"),
             ("device", "gpu", "such as gpu=1"),

@@ -189,11 +189,8 @@ impl<'a> Reader<'a> {
                 self.wrong(format!("it is `{}`; it must be at {side} {limit}; write {instead}", shown(text)))
             }
             Err(reason) => {
-                let advice = match (amount.repaired)(text) {
-                    Some(repaired) => format!("write {}", self.instead(&json!(repaired))),
-                    None => format!("an example is {}", self.instead(&json!(amount.example))),
-                };
-                self.wrong(format!("it is `{}`; {reason}; {advice}", shown(text)))
+                let example = self.instead(&json!(amount.example));
+                self.wrong(format!("it is `{}`; {reason}; an example is {example}", shown(text)))
             }
         }
     }
@@ -388,7 +385,9 @@ impl<'a> Reader<'a> {
         let missing: Vec<&str> = table.required.iter().filter(|name| !is_given(name)).copied().collect();
         for name in &missing {
             let remedy = match *name {
-                "version" => format!("write {}", written(self.format, name, &json!(1))),
+                "version" => {
+                    format!("write {}", written(self.format, name, &json!(super::tables::NEWEST_VERSION)))
+                }
                 _ => "`grey submit --help` shows a task file".to_owned(),
             };
             self.wrong(format!("`{name}` is missing; {remedy}"));

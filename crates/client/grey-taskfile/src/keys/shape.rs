@@ -48,8 +48,6 @@ pub struct Amount {
     pub to: u64,
     /// Writes an amount as `parse` reads it.
     pub written: fn(u64) -> String,
-    /// The nearest valid text for a wrong one.
-    pub repaired: fn(&str) -> Option<String>,
     /// Whether a number without a unit has a meaning.
     pub may_be_number: bool,
     pub example: &'static str,

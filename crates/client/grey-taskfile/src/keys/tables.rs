@@ -9,7 +9,7 @@ use super::shape::{Form, Shape, Table, field, flag};
 
 /// The version whose defaults are those of flags and of the HTTP API.
 pub const VERSION: u64 = 1;
-const NEWEST_VERSION: u64 = 2;
+pub const NEWEST_VERSION: u64 = 2;
 /// The most tasks that `each` may make; they are one array.
 pub const MAX_ITEMS: u64 = limits::ARRAY_TASKS as u64;
 
@@ -303,11 +303,27 @@ static EACH: Table = Table {
     fields: &[&[
         field("files", "Pattern of files. Each becomes an input of its task.", Shape::Text(&ANY)),
         field("range", "Numbers, both ends included: `1..100`.", Shape::Text(&RANGE)),
-        field("lines", "Lines of a file.", Shape::Text(&ANY)),
+        field(
+            "lines",
+            "Lines of a file. In JSON Lines, the keys that the task file uses are columns.",
+            Shape::Text(&ANY),
+        ),
         field("items", "Values as they are written; lists and tables as JSON.", Shape::Items),
         field(
             "csv",
-            "Rows of a table with a header. Each column replaces `{name}` in the command, and is in `GREY_ITEM_NAME`.",
+            "Rows of a table with a header, or of JSON Lines. Each column replaces `{name}` in the command, and is in `GREY_ITEM_NAME`.",
+            Shape::Text(&ANY),
+        ),
+        field(
+            "encoding",
+            "With `csv` or `lines`: the encoding of a file without a byte order mark, such as `windows-1252`. By \
+             default, UTF-8.",
+            Shape::Text(&ANY),
+        ),
+        field(
+            "separator",
+            "With `csv`: the character between the columns, or `tab`. By default, the one of comma, semicolon, tab and \
+             vertical bar that fits the table.",
             Shape::Text(&ANY),
         ),
         field(

@@ -107,7 +107,7 @@ impl ProjectDefaults {
         if !defaults.is_root(&start.join(&defaults.top)) {
             return Err(lost());
         }
-        let text = text::decode(defaults.bytes.clone());
+        let text = text::decode(&defaults.bytes);
         let text = text.map_err(|error| Error::usage(format!("{}: {error}", path.display())))?;
         defaults.read_keys(&path, &text.replace("\r\n", "\n"))?;
         Ok(defaults)

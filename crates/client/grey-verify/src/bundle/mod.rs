@@ -10,6 +10,7 @@ mod overview;
 mod reading;
 mod reproduced;
 mod results;
+mod rules;
 mod stages;
 mod summary;
 mod task_file;
@@ -24,6 +25,7 @@ use grey_client::results::bundle::UNSUCCESSFUL_ATTACHMENT;
 use grey_client::{Progress, Reporter};
 use grey_inputs::{Checkout, Inputs, Lack};
 use grey_proof::RootFile;
+use grey_taskfile::Rules;
 pub use reading::is_bundle;
 
 use crate::statements::Requirements;
@@ -218,17 +220,24 @@ fn compare_files(
     let in_commit = |path: &Path| checkout?.path_of(path);
     let path = in_commit(name).unwrap_or_else(|| name.to_owned());
     let defaults = find_defaults(directory_of(&path), given.no_defaults, reporter)?;
-    let inputs = images.serve(for_verification(given.results, checkout, reporter));
-    let read = || grey_taskfile::read_in_project(&path, inputs, defaults.as_ref());
-    let mut prepared = reporter.during_blocking("hashing the inputs", read)?;
-    let environments = Environments::of_file(&prepared, &Reading::default())?;
-    environments.stand_in(&mut prepared.request);
-    // The flag wins, as it does at a submission.
-    prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());
     let copies = given.evidence.iter().filter_map(|path| in_commit(path));
     let evidence = Vec::from_iter(given.evidence.iter().cloned().chain(copies));
-    let files = task_file::Files::new(chain, &prepared.inputs, images, &evidence);
-    let wanted = task_file::Wanted { environments: &environments, documents: &images.documents() };
-    let matched = task_file::compare(name, prepared.request, files, &wanted, findings)?;
-    Ok(Compared { matched, inputs: prepared.inputs })
+    let (compared, rules) = rules::compare(findings, |rules, findings| {
+        let inputs = images.serve(for_verification(given.results, checkout, reporter));
+        let read = || grey_taskfile::read_by_rules(&path, inputs, defaults.as_ref(), rules);
+        let mut prepared = reporter.during_blocking("hashing the inputs", read)?;
+        let environments = Environments::of_file(&prepared, &Reading::default())?;
+        environments.stand_in(&mut prepared.request);
+        // The flag wins, as it does at a submission.
+        prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());
+        let files = task_file::Files::new(chain, &prepared.inputs, images, &evidence);
+        let wanted = task_file::Wanted { environments: &environments, documents: &images.documents() };
+        let matched = task_file::compare(name, prepared.request, rules, files, &wanted, findings)?;
+        Ok(Compared { matched, inputs: prepared.inputs })
+    })?;
+    if rules == Rules::Released {
+        // The short form of a verdict leaves out what was not checked.
+        reporter.note(rules::BY_RELEASED_RULES);
+    }
+    Ok(compared)
 }

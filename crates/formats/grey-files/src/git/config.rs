@@ -160,7 +160,7 @@ fn parse_file(path: &Path) -> Result<Vec<Setting>, FilesError> {
 
 /// Git refuses a malformed file. Here only the malformed lines are lost, so the rules in the others still hold.
 fn parse(text: &[u8]) -> Vec<Setting> {
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
+    let text = grey_io::text::without_mark(text);
     let is_kept = |(at, byte): &(usize, &u8)| **byte != b'\r' || text.get(at + 1) != Some(&b'\n');
     let mut bytes = text.iter().enumerate().filter(is_kept).map(|(_, byte)| *byte).peekable();
     let (mut section, mut settings) = (Vec::new(), Vec::new());

@@ -37,7 +37,7 @@ impl Tracked {
         let (mut entries, mut link) = parse(&bytes, hash_bytes).ok_or_else(damaged)?;
         // A split index has only the changes of a shared one.
         if let Some(hash) = link.split_off(..hash_bytes).filter(|hash| hash.iter().any(|byte| *byte != 0)) {
-            let name: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+            let name = hex::encode(hash);
             let shared = read_optional(&directory.join(format!("sharedindex.{name}")), MAX_INDEX_BYTES)?;
             let (shared, _) = parse(shared.as_ref().ok_or_else(damaged)?, hash_bytes).ok_or_else(damaged)?;
             let deleted = bitmap(link, shared.len()).ok_or_else(damaged)?;

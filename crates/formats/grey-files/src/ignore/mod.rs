@@ -7,6 +7,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use glob::Glob;
+use grey_io::text;
 
 /// The size of the largest ignore file.
 pub const MAX_RULES_BYTES: u64 = 4 << 20;
@@ -34,13 +35,11 @@ impl fmt::Display for Rule {
 /// The content of an ignore file without its byte order mark. PowerShell's `echo` writes UTF-16. Git cannot read that,
 /// but its author does not want those files to be sent.
 pub fn text_of_rules(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let (wide, unit): (_, fn([u8; 2]) -> u16) = match bytes {
-        [0xff, 0xfe, wide @ ..] => (wide, u16::from_le_bytes),
-        [0xfe, 0xff, wide @ ..] => (wide, u16::from_be_bytes),
-        _ => return bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).into(),
-    };
-    let units: Vec<u16> = wide.as_chunks().0.iter().copied().map(unit).collect();
-    String::from_utf16_lossy(&units).into_bytes().into()
+    if text::is_utf16(bytes) {
+        // One damaged line must not switch off the other rules.
+        return text::for_search(bytes).into_owned().into_bytes().into();
+    }
+    text::without_mark(bytes).into()
 }
 
 /// A line without the spaces at its end, unless a backslash protects them.

@@ -12,7 +12,7 @@ pub(super) struct Collateral {
 
 impl Collateral {
     pub(super) fn parse(json: &[u8]) -> Result<Collateral, Refusal> {
-        let json = json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json);
+        let json = grey_io::text::without_mark(json);
         let malformed = |part: &str, error: serde_json::Error| {
             Refusal::Malformed(format!("the collateral's {part} is not in Intel's form: {error}"))
         };

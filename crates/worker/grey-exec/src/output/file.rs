@@ -17,10 +17,10 @@ use grey_agent::{Captured, CapturedFile};
 use grey_core::TaskSpec;
 use grey_core::limits::INLINE_OUTPUT_BYTES;
 use grey_directory::{Blob, LARGE_FILE_BYTES};
+use grey_io::pattern::OutOfBudget;
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
-use super::pattern::OutOfBudget;
 use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
 use crate::inputs::overlay::Layers;
 use crate::reading::{digest_of, open, open_with, read_link};

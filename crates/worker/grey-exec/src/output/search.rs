@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use rustix::fs::{Dir, FileType, OFlags};
 
 use super::file::{PATH_BYTES, Refusal, kind, refused, too_long, unreadable};
-use super::pattern::Pattern;
+use super::pattern::OutputPattern;
 use super::rebuildable::is_rebuildable;
 use crate::inputs::baseline::Baseline;
 use crate::reading::open;
@@ -32,7 +32,7 @@ pub(super) struct Search<'a> {
     /// The inputs, which no pattern matches unless they have changed, or lie in a whole directory.
     baseline: Option<&'a Baseline>,
     pub(super) trusts_stamps: bool,
-    patterns: Vec<Pattern>,
+    patterns: Vec<OutputPattern>,
     /// Which patterns take the whole directory that they name, with the inputs in it.
     pub(super) is_whole: Vec<bool>,
     /// Whether [`EVERYTHING`] passes over the directories that a tool can build again.
@@ -66,7 +66,7 @@ struct Waiting {
     is_skipped: bool,
 }
 
-fn applies(pattern: &Pattern, is_skipped: bool) -> bool {
+fn applies(pattern: &OutputPattern, is_skipped: bool) -> bool {
     !is_skipped || pattern.text() != EVERYTHING
 }
 
@@ -75,7 +75,7 @@ impl<'a> Search<'a> {
         Search {
             root,
             baseline: baseline.filter(|baseline| !baseline.is_empty()),
-            patterns: patterns.iter().map(|text| Pattern::new(text)).collect(),
+            patterns: patterns.iter().map(|text| OutputPattern::new(text)).collect(),
             trusts_stamps: false,
             is_whole: Vec::new(),
             skips_rebuildable: false,
@@ -238,9 +238,7 @@ impl<'a> Search<'a> {
     fn may_match_below(&mut self, directory: &[u8], is_skipped: bool) -> Result<bool, Refusal> {
         let start = [directory, b"/"].concat();
         for pattern in self.patterns.iter().filter(|pattern| applies(pattern, is_skipped)) {
-            if pattern.text().as_bytes().starts_with(&start)
-                || pattern.may_begin_with(&start, &mut self.steps_left)?
-            {
+            if pattern.may_match_below(directory, &mut self.steps_left)? {
                 return Ok(true);
             }
         }
@@ -251,7 +249,7 @@ impl<'a> Search<'a> {
     fn named_by(&mut self, path: &[u8]) -> Option<usize> {
         let (mut named, is_new) = (self.as_exact_path(path), !self.is_input(path));
         for (number, (pattern, found)) in self.patterns.iter().zip(&mut self.found).enumerate() {
-            if pattern.text().as_bytes() == path {
+            if pattern.names(path) {
                 (named, *found) =
                     (named.or(Some(number)), *found || is_new || self.is_whole.get(number) == Some(&true));
             }
@@ -279,9 +277,7 @@ impl<'a> Search<'a> {
         let mut matching = Vec::from_iter(self.as_exact_path(path));
         for (number, pattern) in self.patterns.iter().enumerate().filter(|(_, one)| applies(one, is_skipped))
         {
-            // A name may contain the characters of patterns.
-            let matched = pattern.text().as_bytes() == path || pattern.matches(path, &mut self.steps_left)?;
-            if matched {
+            if pattern.matches(path, &mut self.steps_left)? {
                 matching.push(number);
             }
         }

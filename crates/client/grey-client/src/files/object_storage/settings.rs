@@ -48,7 +48,7 @@ fn section(text: &str, names: &[String]) -> Option<Profile> {
     let mut found: Option<Profile> = None;
     let mut is_inside = false;
     let mut above: Option<(String, usize)> = None;
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in text.lines() {
         let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
         if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.split(']').next()) {
             (is_inside, above) = (names.iter().any(|wanted| wanted == name.trim()), None);
@@ -80,7 +80,8 @@ fn profile(variable: &impl Fn(&str) -> Option<String>) -> Result<Profile, Error>
     let mut texts = Vec::new();
     for path in [place("AWS_SHARED_CREDENTIALS_FILE", "credentials"), place("AWS_CONFIG_FILE", "config")] {
         let Some(path) = path.filter(|path| path.exists()) else { continue };
-        texts.push(String::from_utf8_lossy(&read_bounded(&path, MAX_FILE_BYTES)?).into_owned());
+        let text = grey_io::text::decode(read_bounded(&path, MAX_FILE_BYTES)?);
+        texts.push(text.map_err(|error| Error::usage(format!("{}: {error}", path.display())))?);
     }
     // The keys of the first file count.
     let merged = |names: &[String]| {

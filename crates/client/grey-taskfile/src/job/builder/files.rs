@@ -12,13 +12,14 @@ use grey_request::{IN_PLACE, PathTemplate, earlier_job};
 use super::super::items;
 use super::super::local_inputs::{LocalInput, of_items, plain, said};
 use super::super::project_files::{old_outputs, own_packages, selected};
+use super::super::released::Rules;
 use super::{Builder, Entry, Input, Prepared, at};
 use crate::keys::options::Options;
 use crate::project::WantedEnvironment;
 
 impl Input {
-    fn local<'a>(&'a self, directory: &'a Path) -> Option<LocalInput<'a>> {
-        Some(LocalInput { directory, path: self.path.as_deref()?, to: self.to.as_deref() })
+    fn local<'a>(&'a self, directory: &'a Path, rules: Rules) -> Option<LocalInput<'a>> {
+        Some(LocalInput { directory, path: self.path.as_deref()?, to: self.to.as_deref(), rules })
     }
 
     pub(super) fn is_in_place(&self) -> bool {
@@ -47,7 +48,8 @@ impl Builder<'_> {
                 let path = if path.is_empty() { IN_PLACE.to_owned() } else { path };
                 inputs_from.push(OutputsRequest { task: task.clone(), path });
             } else if !(entry.each.is_some() && input.has_braces())
-                && let Some(Err(message)) = input.local(self.directory).map(|local| local.add(inputs))
+                && let Some(Err(message)) =
+                    input.local(self.directory, self.rules).map(|local| local.add(inputs))
             {
                 self.problems.note(&at(position, &["inputs".into(), number.into()]), message);
             }
@@ -58,7 +60,8 @@ impl Builder<'_> {
     /// Adds the inputs with braces to an array.
     pub(super) fn add_item_inputs(&mut self, position: usize, given: &[Input], task: &mut TaskRequest) {
         let with_braces = given.iter().filter(|input| input.has_braces());
-        let with_braces = Vec::from_iter(with_braces.filter_map(|input| input.local(self.directory)));
+        let with_braces =
+            Vec::from_iter(with_braces.filter_map(|input| input.local(self.directory, self.rules)));
         if with_braces.is_empty() {
             return;
         }
@@ -73,7 +76,7 @@ impl Builder<'_> {
             .take(request.tasks.len() + 1)
             .last()
             .unwrap_or(task);
-        let keys = self.arrays.get(&position).into_iter().flat_map(|(keys, _)| keys);
+        let keys = self.arrays.get(&position).into_iter().flat_map(|array| &array.table_keys);
         let template = PathTemplate::with_columns(root.columns.iter().chain(keys).cloned().collect());
         let texts = items::texts(root, inputs);
         let (by_item, shared): (Vec<_>, Vec<_>) =
@@ -127,8 +130,9 @@ impl Builder<'_> {
                 let only =
                     part.only.insert(environment.iter().flat_map(|_| own_packages(top, &listing)).collect());
                 for (number, file) in files.iter().map(|file| plain(file)).enumerate() {
-                    match selected(top, &listing, if file.is_empty() { "{*,.*}" } else { &file }) {
-                        Ok(patterns) => only.extend(patterns),
+                    match selected(top, &listing, if file.is_empty() { "{*,.*}" } else { &file }, self.rules)
+                    {
+                        Ok(pattern) => only.push(pattern),
                         Err(message) => self
                             .problems
                             .note(&at(position, &["project_files".into(), number.into()]), message),
@@ -163,7 +167,9 @@ impl Builder<'_> {
         }
         let listing = self.projects.listing(top, &self.prepared.inputs);
         // A pattern such as `*.csv` may also match files that no stage writes, which its author has to hear.
-        let doubtful = outputs.iter().filter(|pattern| !is_in_place || pattern.as_str().contains('*'));
+        let doubtful = outputs
+            .iter()
+            .filter(|pattern| !is_in_place || pattern.words().iter().any(|word| word.contains('*')));
         let mut old = old_outputs(&listing, part, doubtful.cloned().collect());
         if is_in_place {
             part.outputs = outputs;

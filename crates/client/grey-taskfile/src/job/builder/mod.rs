@@ -10,6 +10,7 @@ use grey_document::problems::{Problems, Step, shown};
 use grey_document::spelling::written;
 use grey_document::syntax::Format;
 use grey_inputs::{Image, Inputs};
+use grey_io::pattern::Pattern;
 use grey_io::suggest::closest_match;
 use grey_proof::DIRECTORY_MARK;
 use grey_request::{Calendar, amount, check_job, names_index};
@@ -20,9 +21,11 @@ use super::braces::Array;
 use super::empty::EmptyTasks;
 use super::gather;
 use super::index::IndexSearch;
-use super::items::{self, Each, Items};
+use super::items::{self, Each, Items, Origin};
 use super::local_inputs::{resolved, said};
+use super::mentions::Mentions;
 use super::project_files::{Projects, declared};
+use super::released::Rules;
 use crate::keys::options::{self, Options};
 use crate::keys::tables::key_of_api;
 use crate::project::{DEFAULTS_FILE, ProjectDefaults, WantedEnvironment};
@@ -135,9 +138,11 @@ pub fn build<'a>(
     problems: Problems<'a>,
     inputs: Inputs,
     project_defaults: Option<&'a ProjectDefaults>,
+    rules: Rules,
 ) -> (Prepared, Problems<'a>) {
     project_defaults.inspect(|defaults| defaults.note_use(&inputs));
-    let mut builder = Builder { project_defaults, ..Builder::new(format, directory, problems, inputs) };
+    let mut builder =
+        Builder { project_defaults, rules, ..Builder::new(format, directory, problems, inputs) };
     builder.add(job);
     (builder.prepared, builder.problems)
 }
@@ -158,13 +163,26 @@ struct Builder<'a> {
     is_version_2: bool,
     project_defaults: Option<&'a ProjectDefaults>,
     index_search: IndexSearch,
-    /// By the position of each array in the file: the keys of its listed tables, and whether it has `placeholders = false`.
-    arrays: BTreeMap<usize, (Vec<String>, bool)>,
+    rules: Rules,
+    mentions: Mentions,
+    /// By the position of each array in the file.
+    arrays: BTreeMap<usize, ArrayFacts>,
     projects: Projects,
     /// The outputs that the tasks of each name declare.
-    outputs: BTreeMap<String, BTreeSet<glob::Pattern>>,
+    outputs: BTreeMap<String, BTreeSet<Pattern>>,
     /// Whether any stage takes files with `to = "."`.
     has_files_in_place: bool,
+}
+
+/// The facts about an array that its request lacks.
+#[derive(Default)]
+struct ArrayFacts {
+    /// The keys of its listed tables.
+    table_keys: Vec<String>,
+    /// Whether it has `placeholders = false`.
+    declines_paths: bool,
+    /// Whether its items come from a table.
+    is_table: bool,
 }
 
 /// The path of a key of a task.
@@ -188,6 +206,8 @@ impl<'a> Builder<'a> {
             is_version_2: false,
             project_defaults: None,
             index_search,
+            rules: Rules::Present,
+            mentions: Mentions::default(),
             arrays,
             projects: Projects::default(),
             outputs: BTreeMap::new(),
@@ -218,8 +238,10 @@ impl<'a> Builder<'a> {
             let paths = paths.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
             let outputs =
                 entry.outputs.iter().chain(&entry.optional_outputs).map(String::as_str).chain(paths);
-            self.outputs.entry(entry.name.clone()).or_default().extend(outputs.filter_map(declared));
+            let patterns = outputs.filter_map(|output| declared(output, self.rules));
+            self.outputs.entry(entry.name.clone()).or_default().extend(patterns);
             self.has_files_in_place |= entry.inputs.iter().any(Input::is_in_place);
+            self.add_mentions(entry, &job.defaults);
         }
         for (position, entry) in job.task.into_iter().enumerate() {
             self.check_names(position, &entry, &names);
@@ -234,10 +256,26 @@ impl<'a> Builder<'a> {
         if let Err(message) = self.empty.bypass(&mut self.prepared.request.tasks, &mut self.prepared.inputs) {
             self.problems.note(&["task".into()], message);
         }
-        if self.problems.are_none() {
+        // `grey verify` shows no notes, and checks a request of the released rules itself.
+        if self.problems.are_none() && self.rules == Rules::Present {
+            self.check_braces();
             self.check_request();
-            self.note_braces();
             self.prepared.notes.extend(gather::remarks(self.format, &self.prepared.request.tasks));
+        }
+    }
+
+    fn add_mentions(&mut self, entry: &Entry, defaults: &Options) {
+        if entry.each.is_none() {
+            return;
+        }
+        self.mentions.add_command(&entry.command);
+        let option = |key: &str| entry.options.get(key).or(defaults.get(key));
+        let variables = option("env").and_then(Value::as_object).into_iter().flat_map(|env| env.values());
+        let paths = option("output_paths").and_then(Value::as_array).into_iter().flatten();
+        let inputs = entry.inputs.iter().flat_map(|input| input.path.iter().chain(&input.to));
+        let files = inputs.chain(&entry.outputs).chain(&entry.optional_outputs).map(String::as_str);
+        for text in variables.chain(paths).filter_map(Value::as_str).chain(files) {
+            self.mentions.add(text);
         }
     }
 
@@ -405,7 +443,8 @@ impl<'a> Builder<'a> {
         let follows_empty = each.from.iter().chain(&each.after).any(|name| self.empty.has(name));
         let Prepared { inputs, notes, .. } = &mut self.prepared;
         let (earlier_notes, pattern) = (notes.len(), each.files.clone());
-        match each.read(self.directory, &task.inputs, inputs, notes) {
+        let origin = Origin { directory: self.directory, rules: self.rules, mentions: &self.mentions };
+        match each.read(origin, &task.inputs, inputs, notes) {
             Ok(Items::Numbers { first, count }) => {
                 (task.first_item, task.count) = (Some(first), Some(count));
             }
@@ -426,7 +465,8 @@ impl<'a> Builder<'a> {
                 notes.push(format!("task {}{name} has no items, so it does not run{why}", position + 1));
                 return false;
             }
-            Ok(Items::List { lines, count, columns }) => {
+            Ok(Items::List { lines, count, columns, is_table }) => {
+                self.arrays.entry(position).or_default().is_table = is_table;
                 task.columns.extend(columns);
                 notes.extend(
                     (!has_inputs).then(|| items::unsent_file(&lines, self.directory, self.format)).flatten(),
@@ -454,7 +494,8 @@ impl<'a> Builder<'a> {
                 self.problems.note(&at(position, &["each".into()]), message);
             }
         }
-        self.arrays.insert(position, (keys, setting == Some("off")));
+        let facts = ArrayFacts { table_keys: keys, declines_paths: setting == Some("off"), is_table: false };
+        self.arrays.insert(position, facts);
     }
 
     /// Decides whether the tasks of an array get their index. `setting` is the value of the key.
@@ -482,8 +523,8 @@ impl<'a> Builder<'a> {
         }));
     }
 
-    /// Notes the braces of each array that may not do what their author expects.
-    fn note_braces(&mut self) {
+    /// Refuses a placeholder that no column of a table replaces, and notes other doubtful braces.
+    fn check_braces(&mut self) {
         let remedy = |value: Value| {
             format!(
                 "add {} to `each`, or write {}",
@@ -492,16 +533,27 @@ impl<'a> Builder<'a> {
             )
         };
         let mut notes = BTreeSet::new();
-        for ((task, root), position) in items::roots(&self.prepared.request.tasks).zip(&self.positions) {
-            let Some((table_keys, declines_paths)) = self.arrays.get(position) else { continue };
+        let mut undoubled = Vec::new();
+        let tasks = items::roots(&self.prepared.request.tasks).zip(&self.positions);
+        for (number, ((task, root), position)) in tasks.enumerate() {
+            let Some(facts) = self.arrays.get(position) else { continue };
             let array = Array {
                 task,
                 columns: &root.columns,
-                table_keys,
-                declines_paths: *declines_paths,
+                table_keys: &facts.table_keys,
+                declines_paths: facts.declines_paths,
                 remedy: &remedy,
             };
+            if facts.is_table || !root.columns.is_empty() {
+                if let Some((key, message)) = array.stray_placeholder() {
+                    self.problems.note(&at(*position, &[key.into()]), message);
+                }
+                undoubled.extend(array.undoubled().map(|task| (number, task)));
+            }
             notes.extend(array.unreplaced().into_iter().chain(array.taken_from_program()));
+        }
+        for (number, task) in undoubled {
+            self.prepared.request.tasks[number] = task;
         }
         self.prepared.notes.extend(notes);
     }

@@ -22,8 +22,10 @@ use grey_api::JobRequest;
 use grey_client::error::Error;
 use grey_proof::provenance::Item;
 use grey_request::{
-    Definition, Items, ListedItem, StageSubmission, TaskSpec, checked, parse_item, stages_in_order,
+    Definition, Items, ListedItem, StageSubmission, TaskSpec, checked, checked_as_released, parse_item,
+    stages_in_order,
 };
+use grey_taskfile::Rules;
 use others::Others;
 
 use super::chain::{Attempt, ForLast, Task};
@@ -85,14 +87,19 @@ fn foreign_inputs(request: &JobRequest) -> BTreeSet<(String, String)> {
 pub(super) fn compare(
     path: &Path,
     request: JobRequest,
+    rules: Rules,
     files: Files<'_>,
     wanted: &Wanted<'_>,
     findings: &mut Findings,
 ) -> Result<Matched, Error> {
     let (chain, foreign) = (files.chain, foreign_inputs(&request));
     let tenant = request.tenant.clone().or_else(|| chain.tenants.get(&chain.job).cloned());
-    let submission = checked(request)
-        .map_err(|problem| Error::usage(format!("{}: {}", path.display(), problem.detail)))?;
+    let submission = match rules {
+        Rules::Present => checked(request),
+        Rules::Released => checked_as_released(request),
+    };
+    let submission =
+        submission.map_err(|problem| Error::usage(format!("{}: {}", path.display(), problem.detail)))?;
     for (name, _) in &foreign {
         findings.gap(
             Gap::EarlierJobs,
