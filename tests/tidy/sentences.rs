@@ -11,12 +11,10 @@ use super::{files, is_test, root, sources};
 const OF_RELEASES: [&str; 2] =
     ["crates/server/grey-server/src/views/results/notes.rs", "crates/core/grey-core/src/legacy/sentences.rs"];
 /// Files that search the message of a foreign program, or only reword one.
-const OF_OTHERS: [&str; 11] = [
+const OF_OTHERS: &[&str] = &[
     // Errors of the parsers of TOML, YAML and JSON.
     "crates/base/grey-document/src/settings.rs",
-    "crates/base/grey-document/src/syntax.rs",
     "crates/server/grey-http/src/reply.rs",
-    "crates/client/grey-taskfile/src/job/line.rs",
     // An error of an identity provider, and the signed part of its token.
     "crates/client/grey-client/src/login/provider.rs",
     "crates/server/grey-server/src/oidc/mod.rs",
@@ -100,7 +98,7 @@ fn only_the_modules_for_releases_search_the_words_of_messages() {
         .filter(|path| !UNCHECKED.iter().any(|folder| path.starts_with(folder)))
         .collect();
     found.sort();
-    let mut allowed = [&OF_RELEASES[..], &OF_OTHERS].concat();
+    let mut allowed = [&OF_RELEASES[..], OF_OTHERS].concat();
     allowed.sort_unstable();
     assert_eq!(found, allowed, "give the result a note, the refusal a reason, or the error a variant");
 }
