@@ -58,7 +58,8 @@ fn test_single_node_bootstrap() {
     println!("single: leads after {led_ms} ms");
     assert!(led_ms <= TICK_MS + 3 * SYNC_MS, "{led_ms}");
     assert_eq!(cluster.scenario.vote(0), Some((1, Some(0))));
-    cluster.until("it is founded", 10 * SYNC_MS, is_founded);
+    // Each feature level is an entry of its own.
+    cluster.until("it is founded", (10 + u64::from(grey_core::OLDEST_SERVED_LEVEL)) * SYNC_MS, is_founded);
     assert_eq!(voters(&cluster.scenario, 0), BTreeSet::from([0]));
     // A second founding is refused, and changes nothing.
     let before = cluster.scenario.state_of(0).unwrap().meta().clone();

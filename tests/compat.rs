@@ -4,6 +4,7 @@
 mod interfaces;
 mod killed;
 mod machine;
+mod raise;
 mod schema;
 mod sentences;
 mod stored;

@@ -5,6 +5,7 @@ mod folder_tests;
 mod folders;
 mod groups;
 mod imports;
+mod levels;
 mod runners;
 mod sentences;
 mod shells;

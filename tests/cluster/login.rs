@@ -448,50 +448,43 @@ fn browser_logs_in_by_code_and_gets_the_session_of_the_web_page() {
 
 #[test]
 fn root_key_creates_an_operator_token_after_the_last_one_was_revoked() {
-    for level in [grey_core::OLDEST_FEATURE_LEVEL, grey_core::NEWEST_FEATURE_LEVEL] {
-        let cluster = TestCluster::new(1);
-        cluster.set_limit(Some(level));
-        cluster.init();
-        cluster.start_server("s1");
-        wait_until("the server leads", || leader(&cluster).is_some());
-        let founder = cluster.rows(&["token", "list"]).remove(0);
-        assert_eq!(cluster.grey(&["token", "revoke", founder["id"].as_str().unwrap()]).status, 0);
-        let refused = cluster.grey(&["token", "list"]);
-        assert!(refused.errors.contains("--root-key"), "{}", refused.errors);
+    let cluster = TestCluster::new(1);
+    cluster.init();
+    cluster.start_server("s1");
+    wait_until("the server leads", || leader(&cluster).is_some());
+    let founder = cluster.rows(&["token", "list"]).remove(0);
+    assert_eq!(cluster.grey(&["token", "revoke", founder["id"].as_str().unwrap()]).status, 0);
+    let refused = cluster.grey(&["token", "list"]);
+    assert!(refused.errors.contains("--root-key"), "{}", refused.errors);
 
-        let create =
-            |key: &str| cluster.grey(&["token", "create", "ada", "--role", "operator", "--root-key", key]);
-        std::fs::write(cluster.path("other.key"), "ab".repeat(32)).unwrap();
-        assert!(create("other.key").errors.contains("has not signed the request"));
-        assert!(create("s1/ca.pem").errors.contains("is not a root key"));
-        let created = create("s1/root.key");
-        assert_eq!(created.status, 0, "{}", created.errors);
-        std::fs::write(cluster.path("operator.token"), created.text).unwrap();
-        assert_eq!(cluster.rows(&["token", "list"])[0]["created_by"], "root key");
-        if level == grey_core::OLDEST_FEATURE_LEVEL {
-            continue;
-        }
+    let create =
+        |key: &str| cluster.grey(&["token", "create", "ada", "--role", "operator", "--root-key", key]);
+    std::fs::write(cluster.path("other.key"), "ab".repeat(32)).unwrap();
+    assert!(create("other.key").errors.contains("has not signed the request"));
+    assert!(create("s1/ca.pem").errors.contains("is not a root key"));
+    let created = create("s1/root.key");
+    assert_eq!(created.status, 0, "{}", created.errors);
+    std::fs::write(cluster.path("operator.token"), created.text).unwrap();
+    assert_eq!(cluster.rows(&["token", "list"])[0]["created_by"], "root key");
 
-        let records = cluster.rows(&["audit", "list", "--actor", "root key"]);
-        assert_eq!(records.iter().map(|record| &record["action"]).collect::<Vec<_>>(), ["token.login"]);
-        let seed: Digest =
-            std::fs::read_to_string(cluster.path("s1/root.key")).unwrap().trim().parse().unwrap();
-        let log_in = |time_ms: u64| {
-            let request =
-                RootLoginRequest::signed(&SigningKey::from_seed(seed.0), "eve".to_owned(), 60_000, time_ms);
-            let client = cluster.client_with(1, None).with_retries(None);
-            runtime().block_on(client.post::<_, TokenCreated>("/v1/login/root", &request, None)).map(drop)
-        };
-        let now_ms = now_s() * 1_000;
-        assert!(log_in(now_ms).is_ok());
-        assert!(log_in(now_ms).unwrap_err().to_string().contains("completed before"));
-        assert!(log_in(now_ms - 301_000).unwrap_err().to_string().contains("the limit is 300 s"));
+    let records = cluster.rows(&["audit", "list", "--actor", "root key"]);
+    assert_eq!(records.iter().map(|record| &record["action"]).collect::<Vec<_>>(), ["token.login"]);
+    let seed: Digest = std::fs::read_to_string(cluster.path("s1/root.key")).unwrap().trim().parse().unwrap();
+    let log_in = |time_ms: u64| {
+        let request =
+            RootLoginRequest::signed(&SigningKey::from_seed(seed.0), "eve".to_owned(), 60_000, time_ms);
+        let client = cluster.client_with(1, None).with_retries(None);
+        runtime().block_on(client.post::<_, TokenCreated>("/v1/login/root", &request, None)).map(drop)
+    };
+    let now_ms = now_s() * 1_000;
+    assert!(log_in(now_ms).is_ok());
+    assert!(log_in(now_ms).unwrap_err().to_string().contains("completed before"));
+    assert!(log_in(now_ms - 301_000).unwrap_err().to_string().contains("the limit is 300 s"));
 
-        // A renewed token is the same person.
-        assert_eq!(create("s1/root.key").status, 0);
-        let [ada, eve, renewed] = &cluster.rows(&["token", "list"])[..] else { panic!() };
-        assert!(ada["person"] == renewed["person"] && ada["person"] != eve["person"]);
-    }
+    // A renewed token is the same person.
+    assert_eq!(create("s1/root.key").status, 0);
+    let [ada, eve, renewed] = &cluster.rows(&["token", "list"])[..] else { panic!() };
+    assert!(ada["person"] == renewed["person"] && ada["person"] != eve["person"]);
 }
 
 #[test]

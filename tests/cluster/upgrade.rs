@@ -5,8 +5,7 @@ use grey_testkit::wait_until;
 use serde_json::Value;
 
 const NEW: u64 = grey_core::NEWEST_FEATURE_LEVEL as u64;
-/// The feature level before that of quotas.
-const EARLIER: u16 = 3;
+const EARLIER: u16 = grey_core::RELEASED_LEVEL;
 
 fn level(cluster: &TestCluster) -> Value {
     cluster.json(&["cluster", "status"]).unwrap()["feature_level"].clone()
@@ -26,16 +25,10 @@ fn rolling_upgrade_keeps_cluster_working_and_prevents_downgrade() {
         ["s1", "s2", "s3"].into_iter().all(|server| understood(&cluster, server) == Some(EARLIER.into()))
     });
     assert_eq!(understood(&cluster, "w1"), Some(NEW));
-    let quota = ["tenant", "quota", "default", "--queued", "5"];
     // When: they become the new version one at a time, with both side by side meanwhile.
     cluster.set_limit(None);
     for server in ["s1", "s2", "s3"] {
-        // Then: the cluster refuses commands that only the new version understands, and the log has none of them.
-        let refused = cluster.grey(&quota);
-        assert_eq!(refused.status, 3, "{}", refused.errors);
-        assert!(refused.errors.contains("feature level 4 is needed and 3 is in force"), "{}", refused.errors);
-        let unrecorded = cluster.grey(&["audit", "list"]);
-        assert!(unrecorded.errors.contains("`grey cluster upgrade`"), "{}", unrecorded.errors);
+        // Then: the level cannot rise.
         let nothing = cluster.grey(&["cluster", "upgrade"]);
         assert_eq!(nothing.status, 0, "{}", nothing.errors);
         let named = format!("nothing was changed: these servers run an earlier version: {server}");
@@ -56,9 +49,6 @@ fn rolling_upgrade_keeps_cluster_working_and_prevents_downgrade() {
         (raised["before"].as_u64(), raised["feature_level"].as_u64()),
         (Some(EARLIER.into()), Some(NEW))
     );
-    let set = cluster.grey(&quota);
-    assert_eq!(set.status, 0, "{}", set.errors);
-    assert!(set.text.contains("5 task(s) may wait"), "{}", set.text);
     wait_until("all servers have the same state", || cluster.states_agree(3));
     // When: a server goes back to the earlier version.
     cluster.terminate("s3");
@@ -67,10 +57,20 @@ fn rolling_upgrade_keeps_cluster_working_and_prevents_downgrade() {
     // Then: it ends with the reason, and the cluster is not affected.
     let errors = String::from_utf8_lossy(&back.stderr);
     assert_eq!(back.status.code(), Some(1), "{errors}");
-    assert!(errors.contains("understands up to 3; install a newer version"), "{errors}");
+    assert!(errors.contains(&format!("understands up to {EARLIER}; install a newer version")), "{errors}");
     cluster.set_limit(None);
     cluster.start_server("s3");
     wait_until("all servers have the same state", || cluster.states_agree(3));
+}
+
+#[test]
+fn server_refuses_a_limit_at_a_level_that_is_only_replayed() {
+    let cluster = TestCluster::new(1);
+    cluster.init();
+    cluster.set_limit(Some(grey_core::OLDEST_SERVED_LEVEL - 1));
+    let ran = cluster.server_command(1, None).output().unwrap();
+    let errors = String::from_utf8_lossy(&ran.stderr);
+    assert!(!ran.status.success() && errors.contains("write 37 or more"), "{errors}");
 }
 
 #[test]
@@ -80,6 +80,7 @@ fn new_cluster_starts_at_newest_feature_level_and_enforces_quota() {
     cluster.start_server("s1");
     let first = std::iter::repeat_with(|| cluster.json(&["cluster", "status"])).take(1_000).flatten().next();
     assert_eq!(first.unwrap()["feature_level"], NEW, "already in its first answer");
+    assert!(!cluster.said("s1").contains("before-level"), "a new cluster needs no copy");
     let set = cluster
         .json(&["tenant", "quota", "default", "--queued", "3", "--rate", "2", "--burst", "4"])
         .unwrap();

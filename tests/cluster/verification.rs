@@ -10,14 +10,6 @@ fn cluster() -> TestCluster {
     with_workers(TestCluster::founded(1))
 }
 
-/// A cluster that charges inputs for each job, as every cluster does beyond its limit of shared ones.
-fn charging_each_job() -> TestCluster {
-    let cluster = TestCluster::new(1);
-    cluster.set_limit(Some(grey_core::INPUTS_LEVEL - 1));
-    cluster.init();
-    with_workers(cluster.led())
-}
-
 fn with_workers(cluster: TestCluster) -> TestCluster {
     for name in ["w1", "w2", "w3"] {
         cluster.start_worker(name);
@@ -195,14 +187,9 @@ fn verifications_that_cannot_start_do_not_delay_one_another() {
 }
 
 #[test]
-fn verification_without_room_for_its_inputs_ends_and_delays_no_other() {
-    let cluster = charging_each_job();
-    std::fs::write(cluster.path("input"), vec![b'x'; 2 << 20]).unwrap();
-    let large = ended(
-        &cluster,
-        "large",
-        &serde_json::json!({ "command": ["true"], "stdin": "input", "output_limit": "1KiB" }),
-    );
+fn verification_without_room_for_its_outputs_ends_and_delays_no_other() {
+    let cluster = cluster();
+    let large = ended(&cluster, "large", &serde_json::json!({ "command": ["true"], "output_limit": "4MiB" }));
     let small = ended(&cluster, "small", &serde_json::json!({ "command": ["true"], "output_limit": "1KiB" }));
     assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-storage", "3MiB"]).status, 0);
     for task in [&large, &small] {
@@ -214,17 +201,15 @@ fn verification_without_room_for_its_inputs_ends_and_delays_no_other() {
 }
 
 #[test]
-fn verification_waits_for_storage_that_running_tasks_have_reserved() {
-    let cluster = charging_each_job();
-    std::fs::write(cluster.path("input"), vec![b'x'; 2 << 20]).unwrap();
-    let task = serde_json::json!({ "command": ["true"], "stdin": "input", "output_limit": "1KiB" });
-    let task = ended(&cluster, "large", &task);
-    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-storage", "11MiB"]).status, 0);
-    let other = serde_json::json!({ "command": ["sleep", "300"], "output_limit": "8MiB" });
+fn verification_waits_for_room_in_the_queue_of_its_tenant() {
+    let cluster = cluster();
+    let task = ended(&cluster, "first", &serde_json::json!({ "command": ["true"] }));
+    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--queued", "1"]).status, 0);
+    // No worker has this device, so the task stays in the queue.
+    let other = serde_json::json!({ "command": ["true"], "devices": { "telescope": 1 } });
     let path = cluster.path("other.json");
     std::fs::write(&path, serde_json::json!({ "version": 1, "task": [other] }).to_string()).unwrap();
     assert_eq!(cluster.grey(&["submit", path.to_str().unwrap()]).status, 0);
-    wait_until("it runs", || cluster.json(&["task", "status", "t2"]).unwrap()["state"] == "running");
     cluster.grey(&["task", "verify", &task, "--no-wait"]);
     wait_until("the verification waits", || cluster.said("s1").contains("re-executions wait"));
     assert_eq!(cluster.grey(&["task", "cancel", "t2"]).status, 0);

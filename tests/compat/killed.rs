@@ -14,19 +14,19 @@ use super::{Release, releases};
 const MIN_TAIL_ENTRIES: u64 = 70;
 
 /// The files of a killed cluster, and what its clients had learnt.
-struct Killed {
-    machine: Machine,
+pub(super) struct Killed {
+    pub(super) machine: Machine,
     /// The content of `recorded.json`.
-    facts: Value,
+    pub(super) facts: Value,
 }
 
 impl Killed {
-    fn unpack(release: &Release, cluster: &str) -> Killed {
+    pub(super) fn unpack(release: &Release, cluster: &str) -> Killed {
         let (machine, facts) = Machine::recorded(release, &format!("{cluster}.killed"));
         Killed { machine, facts }
     }
 
-    fn fact(&self, name: &str) -> &str {
+    pub(super) fn fact(&self, name: &str) -> &str {
         self.facts[name].as_str().unwrap()
     }
 
@@ -46,13 +46,18 @@ impl Killed {
         names
     }
 
-    fn assert_is_whole(&self) {
+    pub(super) fn assert_is_whole(&self) {
         self.assert_results_are_kept();
         self.assert_proofs_are_kept();
         self.assert_unfinished_jobs_complete();
     }
 
-    fn assert_results_are_kept(&self) {
+    pub(super) fn assert_results_are_kept(&self) {
+        self.assert_results_are_kept_except(None);
+    }
+
+    /// The same, without one field of each result.
+    pub(super) fn assert_results_are_kept_except(&self, field: Option<&str>) {
         for file in self.names_in("results") {
             let job = file.strip_suffix(".json").unwrap();
             // Some of the jobs have failed, so the exit status says nothing.
@@ -63,6 +68,13 @@ impl Killed {
             if kept[0]["state"] == "cancelled" {
                 kept[0]["attempt"] = 1.into();
             }
+            for task in kept.as_array_mut().unwrap() {
+                if let Some(field) = field
+                    && let Some(result) = task.get_mut("result").and_then(Value::as_object_mut)
+                {
+                    result.remove(field);
+                }
+            }
             assert_holds(&now, &kept, job);
         }
         let task = &self.json(&format!("results/{}.json", self.fact("files_job")))[0];
@@ -72,7 +84,7 @@ impl Killed {
     }
 
     /// The tree of reports comes from the log too, and must have the leaves that the release has published.
-    fn assert_proofs_are_kept(&self) {
+    pub(super) fn assert_proofs_are_kept(&self) {
         self.machine.text(&["job", "proof", self.fact("proved_job"), "--out", "again"]);
         for name in self.names_in("proofs") {
             let file = format!("again/{name}");
@@ -131,7 +143,7 @@ fn killed_server_and_worker_go_on_with_every_acknowledged_job_result_and_proof()
         killed.machine.start("s1", &["server", "--name", "s1", "--listen", &server, "--advertise", &server]);
         killed.machine.start("w1", &["worker", "--name", "w1", "--join", &server]);
         killed.machine.operate("s1", &server);
-        assert_eq!(killed.machine.json(&["cluster", "status"])["feature_level"], release.level);
         killed.assert_is_whole();
+        assert_eq!(killed.machine.level(), u64::from(release.level.max(grey_core::OLDEST_SERVED_LEVEL)));
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use grey_core::OLDEST_SERVED_LEVEL;
 use grey_testkit::machine::{Clock, Namespaces};
 use grey_testkit::{Home, Ran, kill, require, wait_until, without_ed25519};
 use serde_json::Value;
@@ -132,8 +133,24 @@ impl Machine {
         Ran::of(command.output().unwrap())
     }
 
-    /// Has commands go to a server, as whoever founded its cluster.
+    /// Has commands go to a server, as whoever founded its cluster, and waits until the cluster does work.
     pub(super) fn operate(&mut self, directory: &str, address: &str) {
+        self.reach(directory, address);
+        wait_until("the cluster has risen", || self.level() >= u64::from(OLDEST_SERVED_LEVEL));
+    }
+
+    pub(super) fn level(&self) -> u64 {
+        self.status()["feature_level"].as_u64().unwrap()
+    }
+
+    /// The status, also of a cluster with a critical condition.
+    pub(super) fn status(&self) -> Value {
+        let ran = self.grey(&["cluster", "status", "--json"]);
+        serde_json::from_str(&ran.text).unwrap_or_else(|_| panic!("{}{}", ran.errors, self.log()))
+    }
+
+    /// The same as [`Machine::operate`], but only waits for an answer.
+    pub(super) fn reach(&mut self, directory: &str, address: &str) {
         let token = std::fs::read_to_string(self.home.path(directory).join("operator.token")).unwrap();
         let authority = self.home.path(directory).join("ca.pem").to_str().unwrap().to_owned();
         self.environment = vec![

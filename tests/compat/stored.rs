@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use grey_core::NEWEST_FEATURE_LEVEL;
+use grey_core::{NEWEST_FEATURE_LEVEL, OLDEST_SERVED_LEVEL};
 use grey_testkit::{Ran, free_port, require, wait_until};
 use serde_json::Value;
 
@@ -122,8 +122,24 @@ fn kept_local_directory_stays_at_its_level_while_it_cannot_be_copied() {
         let machine = Machine::with(&release, "local");
         let obstacle = machine.home.data().join(format!("before-level-{}.part", release.level + 1));
         std::fs::write(&obstacle, "no folder").unwrap();
-        assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
-        assert_eq!(machine.json(&["cluster", "status"])["feature_level"], release.level);
+        let ran = machine.grey(&["run", "--", "echo", "more"]);
+        if release.level >= OLDEST_SERVED_LEVEL {
+            assert_eq!(ran.text, "more\n", "{}", ran.errors);
+        } else {
+            // Its jobs can only be read.
+            assert_eq!(ran.status, 125, "{}", ran.errors);
+            assert!(
+                ran.errors.contains("cannot save a copy") && ran.errors.contains("`grey down`"),
+                "{}",
+                ran.errors
+            );
+            assert!(machine.status()["health"].to_string().contains("cannot save a copy"));
+            assert_holds(&machine.json(&["job", "list"]), &release.jobs("local"), "jobs");
+            for (task, logs) in &release.local_logs {
+                assert_eq!(machine.text(&["task", "logs", task]), *logs);
+            }
+        }
+        assert_eq!(machine.level(), u64::from(release.level));
         assert!(machine.log().contains("cannot be copied"), "{}", machine.log());
         machine.text(&["down"]);
         std::fs::remove_file(obstacle).unwrap();
@@ -178,6 +194,8 @@ fn a_kept_snapshot_restores_and_its_proofs_hold() {
         machine.text(&[&restore[..], &server[..]].concat());
         machine.start("restored", &[&["server"], &server[..]].concat());
         machine.operate("restored", &address);
+        let copy = machine.home.path("restored").join(format!("before-level-{}", release.level + 1));
+        assert_eq!(copy.exists(), release.level < OLDEST_SERVED_LEVEL);
         assert_holds(&machine.json(&["job", "list"]), &release.jobs("cluster"), "jobs");
         machine.prove(&release, &release.proved_task, "cluster.proof.json", "cluster.root.json");
     }

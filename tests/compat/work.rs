@@ -26,7 +26,7 @@ struct Work {
     address: String,
     /// The content of `recorded.json`.
     facts: Value,
-    /// Whether its cached results have a list of their reads.
+    /// Whether its cached results have a list of their reads. Others are no hits.
     is_watched: bool,
 }
 
@@ -36,6 +36,12 @@ fn releases_with_work() -> impl Iterator<Item = Release> {
 
 fn releases_with_watched_work() -> impl Iterator<Item = Release> {
     releases().filter(|release| release.has_watched_work)
+}
+
+/// From level 37 on, a task with a project and no outputs also keeps the files that it changes. A result of an earlier level
+/// lacks them, so these tasks miss it, as they do under 0.5.0.
+fn misses_of<'a>(release: &Release, tasks_with_project: &'a [&'a str]) -> &'a [&'a str] {
+    if release.level < grey_core::SHELL_LEVEL { tasks_with_project } else { &[] }
 }
 
 impl Work {
@@ -77,8 +83,9 @@ impl Work {
         }
     }
 
-    /// Makes a job that repeats a recorded one. No worker runs, so it only finishes if all of its tasks hit the cache.
-    fn assert_all_hit(&self, command: &[&str], recorded_job: &str) {
+    /// Makes a job that repeats a recorded one. No worker runs, so only the tasks that hit the cache finish.
+    /// `misses` has the names of the others.
+    fn assert_hits(&self, command: &[&str], recorded_job: &str, misses: &[&str]) {
         let job = self.machine.json(command)["job"].as_str().unwrap().to_owned();
         let mut waiting = String::new();
         wait_until("every task has hit", || {
@@ -88,10 +95,16 @@ impl Work {
                 println!("waiting:\n{now}");
                 waiting = now;
             }
-            waiting.is_empty()
+            let tasks = waiting.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+            tasks.map(|task| task["name"].clone()).eq(misses.iter().map(|name| Value::from(*name)))
         });
         let [recorded, again] = [recorded_job, &job].map(|job| self.machine.json(&["job", "status", job]));
-        assert_eq!((&again["state"], &again["counts"]), (&recorded["state"], &recorded["counts"]));
+        if misses.is_empty() {
+            assert_eq!((&again["state"], &again["counts"]), (&recorded["state"], &recorded["counts"]));
+        } else {
+            let completed = |job: &Value| job["counts"]["completed"].as_u64().unwrap();
+            assert_eq!(completed(&again) + misses.len() as u64, completed(&recorded), "{again}");
+        }
     }
 
     /// Whether a command with a GPU, whose output differs at every run, has the recorded output.
@@ -100,9 +113,7 @@ impl Work {
             self.machine.command(&["run", cache, "--gpu", "1", "--", "cat", "/proc/sys/kernel/random/uuid"]);
         let ran = finish(run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
         assert_eq!(ran.status, 0, "{}", ran.errors);
-        let is_hit = ran.text == self.fact("gpu_output");
-        assert_eq!(ran.errors.contains("did not watch"), is_hit && !self.is_watched, "{}", ran.errors);
-        is_hit
+        ran.text == self.fact("gpu_output")
     }
 
     async fn channel(&self) -> Channel {
@@ -149,11 +160,11 @@ fn assert_output(result: &ActionResult, content: &str) {
 
 #[test]
 fn cached_results_of_a_release_hit() {
-    for release in releases_with_work() {
+    for release in releases_with_watched_work() {
         // Given: no worker runs.
         let mut work = Work::unpack(&release, "work");
         work.start_server();
-        work.assert_all_hit(&["submit", "cached.yaml"], "j1");
+        work.assert_hits(&["submit", "cached.yaml"], "j1", misses_of(&release, &["project", "workdir"]));
         assert!(work.gpu_task_hits("--cache"));
         assert_output(&runtime().block_on(work.cached_action()), "cached\ninput\n");
     }
@@ -164,9 +175,9 @@ fn watched_results_of_a_release_hit_also_with_an_environment() {
     for release in releases_with_watched_work() {
         let mut work = Work::unpack(&release, "work");
         work.start_server();
-        work.assert_all_hit(&["submit", "watched.yaml"], "watched");
+        work.assert_hits(&["submit", "watched.yaml"], "watched", misses_of(&release, &["project"]));
         let job = work.fact("environment_job");
-        work.assert_all_hit(&["job", "rerun", job, "--all"], job);
+        work.assert_hits(&["job", "rerun", job, "--all"], job, &[]);
     }
 }
 
@@ -211,11 +222,11 @@ fn waiting_jobs_of_a_release_run_with_their_directories_also_those_of_slurm_and_
         work.machine.take_own_network();
         work.start_server_at(work.fact("server").to_owned());
         work.run_waiting_tasks();
-        // Then: neither a worker of this version nor the upgrade changes a key. `strict` needs a watched result.
+        // Then: neither a worker of this version nor the upgrade changes a key. A result whose reads were not watched is no hit.
         wait_until("the cluster is upgraded", || {
             work.machine.command(&["cluster", "upgrade"]).output().unwrap().status.success()
         });
-        assert!(work.gpu_task_hits("--cache"));
+        assert_eq!(work.gpu_task_hits("--cache"), work.is_watched);
         assert_eq!(work.gpu_task_hits("--cache=strict"), work.is_watched);
         // Then: Bazel gets its result under the operation's name.
         let task = work.fact("waiting_operation").split('/').nth(1).unwrap();

@@ -111,23 +111,6 @@ fn cluster_that_was_off_for_a_month_works_by_itself() {
 }
 
 #[test]
-fn upgrade_heals_a_cluster_that_has_released_the_future() {
-    let Some(hosts) = Hosts::new(1).filter(|hosts| hosts.add_clocks(&["s1"])) else { return };
-    hosts.set_variable("s1", "GREY_FEATURE_LEVEL_LIMIT", "35");
-    hosts.found(1);
-    let removed = cached(&hosts, "before");
-    restart_with_clock(&hosts, "s1", 40 * DAY_S);
-    wait_until("the earlier rule removes the result", || hosts.log("s1").contains("removed expired blobs"));
-    hosts.set_variable("s1", "GREY_FEATURE_LEVEL_LIMIT", "36");
-    restart_with_clock(&hosts, "s1", 0);
-    wait_until("the level rises", || hosts.json(&["cluster", "upgrade"])["feature_level"] == 36);
-    hosts.stored_result();
-    let again = cached(&hosts, "before");
-    assert!(again != removed && again == cached(&hosts, "before"), "the cache has not taken the new result");
-    hosts.doctor_becomes_quiet();
-}
-
-#[test]
 fn worker_with_a_wrong_clock_signs_the_time_of_the_cluster() {
     let Some(hosts) = with_clocks(1) else { return };
     std::fs::write(hosts.path("root.json"), hosts.ok(&["cluster", "root"])).unwrap();

@@ -89,17 +89,6 @@ fn ctrl_c_brings_the_files_of_a_remote_worker_unless_it_is_lost() {
 }
 
 #[test]
-fn cluster_at_the_released_level_runs_a_task_without_keeping_its_files() {
-    let cluster = TestCluster::new(1);
-    cluster.set_limit(Some(grey_core::PROJECT_LEVEL - 1));
-    cluster.init();
-    let cluster = cluster.led();
-    cluster.start_worker("w1");
-    let ran = cluster.grey(&["run", "--keep-on-cancel", "--out", "a", "--", "touch", "a"]);
-    assert_eq!(ran.status, 0, "{ran:?}");
-}
-
-#[test]
 fn python_prints_at_once_unless_the_task_says_otherwise() {
     if !require("python3") {
         return;

@@ -163,7 +163,7 @@ impl Cluster {
 /// Whether the leader's state has the bootstrap.
 pub fn is_founded(scenario: &Scenario) -> bool {
     let state = scenario.leader().and_then(|leader| scenario.state_of(leader));
-    state.is_some_and(|state| state.meta().cluster.is_some())
+    state.is_some_and(|state| state.is_served())
 }
 
 /// Invariants that hold after every event.

@@ -148,15 +148,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("ExtendLease", &[Call("Work")]),
     ("CountWait", &[Server]),
     ("RecordSeries", &[Call("Work")]),
-    (
-        "RecordUpload",
-        &[
-            Endpoint("post /v1/blobs"),
-            Endpoint("post /v1/blobs/batch"),
-            Endpoint("post /v1/blobs/parts"),
-            Endpoint("post /v1/tasks/{id}/blobs"),
-        ],
-    ),
+    ("RecordUpload", &[Nothing]),
     ("SetEntering", &[Endpoint("post /v1/cluster/entering"), Endpoint("post /v1/tenants/{name}/entering")]),
     ("SetTenantAliases", &[Endpoint("post /v1/tenants/{name}/aliases")]),
     ("SetTenantMember", &[Endpoint("post /v1/tenants/{name}/members")]),

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use grey_agent::{Agent, AgentOptions, Output as AgentOutput, Start};
 use grey_core::{
     Abilities, Answer, AttemptId, AttemptResult, Bootstrap, Command, Content, Counts, Effect, EventKind,
-    GroupSubmission, HistoryRecord, JobId, JobRecord, Outcome, Phase, RateLimit, RateRefusal, Rejection,
-    ReportRecord, Resources, SandboxLevel, Signer, State, Submit, TaskDefaults, TaskId, TaskSpec, TenantId,
-    TenantRecord, Tier, Usage,
+    GroupSubmission, HistoryRecord, JobId, JobRecord, OLDEST_SERVED_LEVEL, Outcome, Phase, RaiseFeatureLevel,
+    RateLimit, RateRefusal, Rejection, ReportRecord, Resources, SandboxLevel, Signer, State, Submit,
+    TaskDefaults, TaskId, TaskSpec, TenantId, TenantRecord, Tier, Usage,
 };
 use grey_health::RefusalCode;
 use grey_proof::{Certificate, Digest, Envelope, LogTree, Role, RootClass, RootFile, SigningKey};
@@ -180,6 +180,10 @@ impl Simulation {
         }];
         let cluster = simulation.root.cluster;
         simulation.propose(Command::Bootstrap(Bootstrap { cluster, wall_ms: WALL_MS, tenants })).unwrap();
+        for level in simulation.state().feature_level() + 1..=OLDEST_SERVED_LEVEL {
+            simulation.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).unwrap();
+        }
+
         simulation
     }
 

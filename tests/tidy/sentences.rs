@@ -12,7 +12,7 @@ const OF_RELEASES: [&str; 4] = [
     "clients/go/released.go",
     "clients/python/src/grey/released.py",
     "crates/formats/grey-api/src/released.rs",
-    "crates/core/grey-core/src/legacy/sentences.rs",
+    "crates/core/grey-core/src/replay/sentences.rs",
 ];
 /// Files that search the message of a foreign program, or only reword one.
 const OF_OTHERS: [&str; 13] = [

@@ -86,19 +86,3 @@ fn mark_reaches_the_whole_gang_and_the_next_attempt_and_outlives_the_worker() {
         assert_eq!(flags(&cluster, task), "entered", "{task}");
     }
 }
-
-#[test]
-fn entered_result_stays_out_of_the_cache_before_the_cluster_is_upgraded() {
-    let cluster = TestCluster::new(1);
-    cluster.set_limit(Some(grey_core::ENTERING_LEVEL - 1));
-    cluster.init();
-    let cluster = cluster.led();
-    cluster.start_worker("w1");
-    submit(&cluster, "cache = 'always'", "");
-    await_start(&cluster, "t1");
-    cluster.runs(
-        "grey task exec t1 -- sh -c 'rm input; echo false >input'; touch go; grey submit job.toml --wait",
-    );
-    assert_eq!(cluster.runs("grey task logs t1; grey task logs t2"), "false\ntrue\n");
-    assert_eq!(["t1", "t2"].map(|task| flags(&cluster, task)), ["", ""]);
-}

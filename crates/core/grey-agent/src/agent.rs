@@ -8,8 +8,8 @@ use drain::Drain;
 use grey_core::{
     Abilities, Ability, Assignment, AttemptId, AttemptResult, BlobReference, CertifiedTier,
     DirectoryReference, Finished, FromWorker, JobId, Note, NoteKind, Outcome, RegisterWorker, Report,
-    ReportAnswer, Resources, Revoked, SandboxLevel, SaveState, StatementVersion, ToWorker, Usage, WorkerId,
-    WorkerMessage, limits,
+    ReportAnswer, Resources, Revoked, SandboxLevel, SaveState, ToWorker, Usage, WorkerId, WorkerMessage,
+    limits,
 };
 use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, SigningKey};
@@ -107,14 +107,6 @@ pub struct Agent {
     /// The number of the latest announcement, and that of the next message in its session.
     session: u64,
     due_number: u64,
-    /// The version of the statements that it signs in this session.
-    statements: StatementVersion,
-    /// Whether it may ask for tolerances in this session.
-    may_extend: bool,
-    /// Whether it has got [`WorkerMessage::OfferReturns`]. Only a restore lowers the level, and that removes all workers.
-    may_return: bool,
-    /// The same for [`WorkerMessage::OfferNotes`].
-    may_note: bool,
     sampled: Sampled,
     lease: Option<Lease>,
     pub(crate) held: BTreeMap<AttemptId, Held>,
@@ -163,10 +155,6 @@ impl Agent {
             link: Link::Down,
             session: 0,
             due_number: 0,
-            statements: StatementVersion::V1,
-            may_extend: false,
-            may_return: false,
-            may_note: false,
             sampled: Sampled::default(),
             lease: options.lease.clone().map(Lease::new).transpose()?,
             held: BTreeMap::new(),
@@ -340,11 +328,12 @@ impl Agent {
             }
             // The shell saves states, and reads the answers itself.
             WorkerMessage::Unavailable { .. } | WorkerMessage::Saved(..) => {}
-            WorkerMessage::SignVersion2 => self.statements = StatementVersion::V2,
-            WorkerMessage::OfferTolerances => self.may_extend = true,
-            WorkerMessage::OfferReturns => self.may_return = true,
-            WorkerMessage::OfferNotes => self.may_note = true,
-            WorkerMessage::OfferSamples => self.sampled.is_offered = true,
+            // Only workers of 0.5.0 wait for these.
+            WorkerMessage::SignVersion2
+            | WorkerMessage::OfferTolerances
+            | WorkerMessage::OfferReturns
+            | WorkerMessage::OfferNotes
+            | WorkerMessage::OfferSamples => {}
             WorkerMessage::Tolerate(tolerances) => self.tolerate(&tolerances),
         }
     }
@@ -386,9 +375,6 @@ impl Agent {
         if let Some(drain) = &mut self.drain {
             drain.is_heard = false;
         }
-        // The next leader may belong to a cluster that was restored with an earlier feature level.
-        self.statements = StatementVersion::V1;
-        self.may_extend = false;
         self.sampled.begin_session();
         if let Some(lease) = &mut self.lease {
             lease.announced(self.now_us);
@@ -408,7 +394,7 @@ impl Agent {
             session: self.session,
             capacity: self.options.capacity,
             slots: self.announced_slots,
-            // Earlier leaders do not know the levels above. The abilities say what more the worker enforces.
+            // The encoding has no levels above this one. The abilities say what more the worker enforces.
             sandbox: self.options.sandbox.min(SandboxLevel::PidNamespace),
             labels: self.announced_labels(),
             devices: self.options.devices.clone(),
@@ -473,12 +459,7 @@ impl Agent {
             spec: assignment.spec.clone(),
             exec_key: assignment.spec.exec_key(assignment.stage.as_deref()),
             stage: assignment.stage.clone(),
-            // Manifests come with the same feature level as samples.
-            definition: self
-                .sampled
-                .is_offered
-                .then(|| definition(&assignment.spec, assignment.stage.as_deref()))
-                .flatten(),
+            definition: definition(&assignment.spec, assignment.stage.as_deref()),
         });
         self.contexts.insert(&context);
         context
@@ -587,7 +568,7 @@ impl Agent {
         let is_spent = held.context.spec.options.at_most_once.is_some() && usage.duration_us > 0;
         let mut is_returned =
             held.phase == HeldPhase::GivenBack && result.outcome == Outcome::Infrastructure && !is_spent;
-        if is_returned && self.may_return && result.dropped_checkpoint().is_some() {
+        if is_returned && result.dropped_checkpoint().is_some() {
             // Only a result reaches the task's history.
             result.message.insert_str(0, AttemptResult::RETURNED);
             result.message.truncate(result.message.floor_char_boundary(limits::MESSAGE_BYTES));
@@ -608,9 +589,8 @@ impl Agent {
         held.note_influences(&mut result);
         // An empty list tells the cluster that the words of the message mean nothing.
         let notes = result.added.notes.take().unwrap_or_default();
-        result.added.notes = (self.may_note && !result.message.is_empty()).then_some(notes);
-        result.added.input_wait_ms =
-            Some(held.input_wait_ms).filter(|wait_ms| self.may_note && *wait_ms >= MIN_INPUT_WAIT_MS);
+        result.added.notes = (!result.message.is_empty()).then_some(notes);
+        result.added.input_wait_ms = Some(held.input_wait_ms).filter(|wait_ms| *wait_ms >= MIN_INPUT_WAIT_MS);
         if self.ended.is_empty() {
             self.ended_since_us = self.now_us;
         }

@@ -224,6 +224,9 @@ conditions! {
     UpgradePending = "upgrade_pending", "version", Notice, Cluster, None,
         "All servers understand a newer feature level than the one in force.",
         "`grey cluster upgrade` puts it in force. After that, the servers cannot go back.";
+    UpgradeBlocked = "upgrade_blocked", "version", Critical, Cluster, Some(("GreyUpgradeIsBlocked", 300)),
+        "The cluster has the data of an old release, and accepts no work until it has converted it.",
+        "Start this release on every server, or block a server that is gone. Give the leader room for a copy.";
     InternalBug = "internal_bug", "cluster", Warning, Prometheus, Some(("GreyInternalBug", 0)),
         "The cluster discarded an entry after a broken invariant.",
         "Please report it, with the logs of the servers.";

@@ -6,8 +6,8 @@ pub(crate) mod signals;
 pub use private_paths::keep_from_tasks;
 pub(crate) use private_paths::keep_server_from_tasks;
 
-use std::sync::Arc;
 use std::sync::mpsc::channel;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grey_core::{Bootstrap, Command, Resources, Retained, TaskDefaults, TenantRecord};
@@ -17,6 +17,7 @@ use grey_node::clock::wall_ms;
 use grey_node::config::Retention;
 use grey_node::error::NodeError;
 use grey_node::format::until_directory_is_gone;
+use grey_node::membership::MembershipView;
 use grey_node::spawn::spawn_task;
 use grey_proof::Digest;
 use grey_replica::Replica;
@@ -26,6 +27,7 @@ use grey_server::leader::date::confirm_time;
 use grey_server::leader::gates::open_gates;
 use grey_server::leader::handover::watch_health;
 use grey_server::leader::over_time::record_over_time;
+use grey_server::leader::raise::is_served;
 use grey_server::leader::retention_plan::apply_retention_plans;
 use grey_server::leader::schedules::run_schedules;
 use grey_server::leader::uploads::expire_uploads;
@@ -35,7 +37,7 @@ use grey_server::node::{Node, NodeOptions};
 use grey_server::retention::{Agreement, CollectorWiring, LiveReferences, collector_thread};
 use grey_server::threads::ServerThreads;
 use grey_server::threads::refusal_recorder::record_refusals;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// How often the disk and the idle time are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -83,8 +85,20 @@ pub(crate) async fn start_node(
     };
     let metrics = metrics_listener::listen_if_configured(metrics_listen, source).await?;
     start_collector(threads, &node, retention, given_retention)?;
-    start_loops(&node);
+    // This one only observes, and the status needs it during the wait for the raise, too.
+    if !node.is_local {
+        spawn_task("health", watch_health(Arc::downgrade(&node)));
+    }
+    spawn_task("start-loops", start_loops_once_served(Arc::downgrade(&node), node.membership.clone()));
     Ok((node, metrics))
+}
+
+/// No loop runs at a feature level that is only replayed.
+async fn start_loops_once_served(node: Weak<Node>, mut membership: watch::Receiver<Arc<MembershipView>>) {
+    let has_risen = membership.wait_for(|membership| is_served(membership)).await.is_ok();
+    if has_risen && let Some(node) = node.upgrade() {
+        start_loops(&node);
+    }
 }
 
 /// The loops hold the node weakly, and end with it.
@@ -102,10 +116,9 @@ fn start_loops(node: &Arc<Node>) {
     spawn_task("uploads", expire_uploads(weak()));
     spawn_task("abandoned", cancel_abandoned(weak()));
     spawn_task("over-time", record_over_time(weak()));
-    // These need another worker or another server.
+    // This needs another worker.
     if !node.is_local {
         spawn_task("verify", start_requested(weak()));
-        spawn_task("health", watch_health(weak()));
     }
 }
 

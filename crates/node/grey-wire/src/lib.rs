@@ -38,11 +38,9 @@ pub use generated::{
 
 /// The newest version of the messages that this build understands.
 pub const VERSION: u32 = 2;
-/// The version in which workers answer requests for the output of running attempts.
-pub const STREAMS_VERSION: u32 = 2;
 /// The oldest version of the messages that this build understands.
-pub const OLDEST_VERSION: u32 = 1;
-/// The most bytes of one message. The largest messages are Raft snapshots; servers fetch larger states in pieces.
+pub const OLDEST_VERSION: u32 = 2;
+/// The most bytes of one message.
 pub const MESSAGE_BYTES: usize = 256 * 1024 * 1024;
 /// The most bytes of one piece of a blob.
 pub const PIECE_BYTES: usize = 256 * 1024;

@@ -1,6 +1,6 @@
 //! Errors of a replica.
 
-use grey_core::{EntryError, LoadError, Rejection};
+use grey_core::{EntryError, LoadError, OLDEST_SERVED_LEVEL, Rejection};
 
 use crate::admission::AdmissionRefusal;
 use crate::replica::UNCOMMITTED_BYTES;
@@ -63,6 +63,11 @@ pub enum ReplicaError {
         /// The newest level that this server understands.
         understands: u16,
     },
+    /// The feature level in force is one that is only replayed. Nothing was proposed.
+    #[error(
+        "the cluster accepts no work until it has risen from feature level {in_force} to {OLDEST_SERVED_LEVEL}"
+    )]
+    NotRaised { in_force: u16 },
     /// The checkpoint's rows are not a state.
     #[error(transparent)]
     Load(#[from] LoadError),
@@ -78,8 +83,8 @@ pub enum ReplicaError {
     /// Leadership cannot be transferred as requested. Nothing changed.
     #[error(transparent)]
     NoSuccessor(#[from] NoSuccessor),
-    /// A snapshot from another server does not decode.
-    #[error("the snapshot that another server sent does not decode")]
+    /// The engine has accepted a snapshot that this server has not fetched.
+    #[error("the snapshot that another server named has not been fetched")]
     BadInstallation,
     /// An invalid message: its sender is faulty, or this server's log is. The replica is unchanged.
     #[error("a message of server {from} is refused: {what}")]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use grey_core::{ELASTIC_LEVEL, State};
+use grey_core::State;
 use grey_proof::Digest;
 
 /// The time between 2 checks of all workers, in milliseconds.
@@ -36,7 +36,7 @@ impl Expiry {
 
     /// The next worker whose time is over.
     pub(crate) fn next_due(&mut self, state: &State, now_ms: u64) -> Option<Digest> {
-        let options = self.options.filter(|_| state.feature_level() >= ELASTIC_LEVEL)?;
+        let options = self.options?;
         if now_ms >= self.next_check_ms && (options.of_all_workers || state.origins().next().is_some()) {
             self.next_check_ms = now_ms.saturating_add(CHECK_INTERVAL_MS);
             let absent =

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use grey_core::{
-    Command, ExpireWorker, FORGET_REMOVED_NODES_LEVEL, ForgetNode, NodeRole, NodeRow, NodeStanding,
-    SetNodeStanding, SetNodeVersion, SetSpare, limits,
+    Command, ExpireWorker, ForgetNode, NodeRole, NodeRow, NodeStanding, SetNodeStanding, SetNodeVersion,
+    SetSpare, limits,
 };
 use grey_proof::Digest;
 
@@ -83,7 +83,9 @@ impl Server {
             self.expiry.reset();
             return Ok(());
         }
-        if let Some(node) = self.expiry.next_due(self.replica.state(), now_ms) {
+        if self.state().is_served()
+            && let Some(node) = self.expiry.next_due(self.replica.state(), now_ms)
+        {
             self.propose_own(Pending::Member, Command::ExpireWorker(ExpireWorker { node }));
         }
         let step = self.next_step();
@@ -191,12 +193,16 @@ impl Server {
             _ if !changes.is_empty() => return Some(Step::Change(changes)),
             _ => {}
         }
-        let strays = membership.voters.iter().chain(&membership.learners);
-        strays
-            .copied()
-            .find(|number| !agreed.contains(number) && *number != replica.id())
-            .map(|number| Step::Change(vec![MemberChange::Remove(number)]))
-            .or_else(|| self.replacement().map(Step::Replace))
+        let mut members = membership.voters.iter().chain(&membership.learners).copied();
+        if let Some(stray) = members.find(|number| !agreed.contains(number) && *number != replica.id()) {
+            return Some(Step::Change(vec![MemberChange::Remove(stray)]));
+        }
+        // The raise needs the versions of the servers. The other steps can wait for it.
+        if !state.is_served() {
+            return self.unkept_version().map(Step::Version);
+        }
+        self.replacement()
+            .map(Step::Replace)
             .or_else(|| self.unkept_version().map(Step::Version))
             .or_else(|| self.removable_worker().map(Step::Forget))
             .or_else(|| self.state().surplus_worker(CROWDED_WORKERS).map(Step::Remove))
@@ -205,9 +211,6 @@ impl Server {
     /// A worker that has left and holds no attempts.
     fn removable_worker(&self) -> Option<Digest> {
         let state = self.state();
-        if state.feature_level() < FORGET_REMOVED_NODES_LEVEL {
-            return None;
-        }
         let leaves = |row: &&NodeRow| row.role == NodeRole::Worker && row.standing == NodeStanding::Leaving;
         let mut leaving = state.nodes().filter(leaves).peekable();
         leaving.peek()?;

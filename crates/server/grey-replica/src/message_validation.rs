@@ -22,8 +22,8 @@ const MAX_TERM_DISTANCE: u64 = 1 << 32;
 const CONTEXT_BYTES: usize = 16;
 /// The most bytes of entries in one message: entries up to the engine's own limit, or one that alone is larger.
 const MESSAGE_BYTES: usize = 2 * 1024 * 1024 + limits::ENTRY_BYTES;
-/// The most bytes of a message. Messages with a snapshot are the largest, and no server sends snapshots of more than
-/// [`crate::raft_snapshot::CARRIED_BYTES`] in them.
+/// The most bytes of a message. A leader of 0.5.0 puts up to 8 MiB of state into a message that names a snapshot, until it
+/// has heard the version of the follower.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 * 1024 * 1024;
 /// The most servers of a kind in a membership.
 const MEMBERS: usize = 64;

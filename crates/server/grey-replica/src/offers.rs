@@ -1,61 +1,28 @@
-//! Parts of the protocol that a worker may use only once the feature level allows them.
+//! The offers that a worker of 0.5.0 waits for before it uses parts of the protocol. Later workers ignore them.
 
-use grey_core::{
-    Abilities, Ability, NOTES_LEVEL, STATEMENT_V2_LEVEL, TOLERANCE_LEVEL, USAGE_LEVEL, WorkerMessage,
-};
-use grey_proof::Digest;
+use grey_core::{Abilities, Ability, WorkerMessage};
 
-use crate::server::Server;
-
-/// A message that permits a part of the protocol for the rest of a session.
-pub(crate) struct Offer {
-    /// The ability of workers that understand the message.
-    ability: Ability,
-    level: u16,
-    message: WorkerMessage,
+/// The offers that a worker with these abilities understands.
+pub(crate) fn offers_for(abilities: &Abilities) -> Vec<WorkerMessage> {
+    let all = [
+        (Ability::SignVersion2, WorkerMessage::SignVersion2),
+        (Ability::Tolerance, WorkerMessage::OfferTolerances),
+        (Ability::Samples, WorkerMessage::OfferSamples),
+        (Ability::Return, WorkerMessage::OfferReturns),
+        (Ability::Notes, WorkerMessage::OfferNotes),
+    ];
+    all.into_iter().filter(|(ability, _)| abilities.has(*ability)).map(|(_, offer)| offer).collect()
 }
 
-impl Offer {
-    /// The offers for a worker with these abilities.
-    pub(crate) fn for_abilities(abilities: &Abilities) -> Vec<Offer> {
-        let all = [
-            Offer {
-                ability: Ability::SignVersion2,
-                level: STATEMENT_V2_LEVEL,
-                message: WorkerMessage::SignVersion2,
-            },
-            Offer {
-                ability: Ability::Tolerance,
-                level: TOLERANCE_LEVEL,
-                message: WorkerMessage::OfferTolerances,
-            },
-            Offer { ability: Ability::Samples, level: USAGE_LEVEL, message: WorkerMessage::OfferSamples },
-            Offer {
-                ability: Ability::Return,
-                level: grey_core::RESILIENCE_LEVEL,
-                message: WorkerMessage::OfferReturns,
-            },
-            Offer { ability: Ability::Notes, level: NOTES_LEVEL, message: WorkerMessage::OfferNotes },
-        ];
-        all.into_iter().filter(|offer| abilities.has(offer.ability)).collect()
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-impl Server {
-    /// Sends a worker the offers that the feature level allows.
-    pub(crate) fn make_offers(&mut self, node: Digest) {
-        let in_force = self.replica.state().feature_level();
-        let Some(known) = self.sessions.get_mut(&node) else { return };
-        let due: Vec<Offer> = known.offers.extract_if(.., |offer| offer.level <= in_force).collect();
-        let session = known.session;
-        due.into_iter().for_each(|offer| self.send_in(node, session, offer.message));
-    }
-
-    /// Sends offers to the workers that registered before the feature level allowed them.
-    pub(crate) fn make_late_offers(&mut self) {
-        let waiting =
-            self.sessions.iter().filter(|(_, known)| !known.offers.is_empty() && known.worker.is_some());
-        let nodes: Vec<Digest> = waiting.map(|(node, _)| *node).collect();
-        nodes.into_iter().for_each(|node| self.make_offers(node));
+    #[test]
+    fn worker_gets_each_offer_that_it_understands() {
+        let all =
+            [Ability::SignVersion2, Ability::Tolerance, Ability::Samples, Ability::Return, Ability::Notes];
+        assert_eq!(offers_for(&Abilities::default().with(all)).len(), 5);
+        assert_eq!(offers_for(&Abilities::default().with([Ability::Notes])), [WorkerMessage::OfferNotes]);
     }
 }

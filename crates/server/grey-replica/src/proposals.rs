@@ -21,7 +21,7 @@ impl Replica {
     pub(crate) fn encode(&self, command: Command) -> Result<Vec<u8>, ReplicaError> {
         self.must_take_proposals()?;
         let command = match command {
-            // Earlier versions cannot read an entry with a requester.
+            // The raise passes through levels whose entries have no requester.
             Command::Requested(requested) if self.state.feature_level() < requested.feature_level() => {
                 requested.command
             }
@@ -87,6 +87,9 @@ impl Replica {
             return Ok(false);
         }
         let mut acted = self.leave_joint()?;
+        if !self.state.is_served() {
+            return Ok(acted);
+        }
         if self.state.needs_tick(self.clock_ms) && self.tick_in_flight.is_none() {
             self.tick_in_flight = self.append_own(Command::Tick)?;
             acted |= self.tick_in_flight.is_some();

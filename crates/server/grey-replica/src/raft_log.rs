@@ -1,7 +1,6 @@
 //! The engine's view of the log: recent entries in memory, older ones through the reader.
 
-use std::cell::Cell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState as EngineHardState, Snapshot};
@@ -23,13 +22,8 @@ pub(crate) struct RaftLog {
     recent: VecDeque<Entry>,
     recent_bytes: usize,
     reader: Box<dyn LogReader>,
-    /// Whether the engine requested a snapshot with data and there was none.
-    wanted: Cell<bool>,
-    offer: Option<Snapshot>,
     /// The last durable checkpoint, without data.
     checkpoint: Option<Snapshot>,
-    /// Servers that fetch snapshots. They receive only the position of a snapshot, the others its data, too.
-    fetching: BTreeSet<u64>,
 }
 
 impl RaftLog {
@@ -53,10 +47,7 @@ impl RaftLog {
             recent: VecDeque::new(),
             recent_bytes: 0,
             reader,
-            wanted: Cell::new(false),
-            offer: None,
             checkpoint: None,
-            fetching: BTreeSet::new(),
         }
     }
 
@@ -111,17 +102,6 @@ impl RaftLog {
         self.recent_first = index + 1;
         self.recent.clear();
         self.recent_bytes = 0;
-        self.offer = None;
-    }
-
-    /// Whether the engine needs a snapshot with data and has none. Resets the request.
-    pub(crate) fn wants_offer(&self) -> bool {
-        self.wanted.take()
-    }
-
-    /// Sets the snapshot with data for servers that lag too far behind. The log still has the entries after it.
-    pub(crate) fn set_offer(&mut self, offer: Option<Snapshot>) {
-        self.offer = offer;
     }
 
     /// Stores a durable checkpoint, unless a newer snapshot was installed meanwhile.
@@ -129,15 +109,6 @@ impl RaftLog {
         let index = |snapshot: &Snapshot| snapshot.get_metadata().index;
         if index(&checkpoint) > self.checkpoint.as_ref().map_or(0, index) {
             self.checkpoint = Some(checkpoint);
-        }
-    }
-
-    /// Sets whether a server fetches snapshots by itself.
-    pub(crate) fn set_fetching(&mut self, server: u64, fetches: bool) {
-        if fetches {
-            self.fetching.insert(server);
-        } else {
-            self.fetching.remove(&server);
         }
     }
 
@@ -212,17 +183,13 @@ impl Storage for RaftLog {
         Ok(self.end() - 1)
     }
 
-    fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        let fetches = self.fetching.contains(&to);
+    fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
         // A server that installs it continues from the log, which must still have the entries after it.
-        match if fetches { &self.checkpoint } else { &self.offer } {
-            Some(offer) if offer.get_metadata().index >= self.truncated.0.max(request_index) => {
-                Ok(offer.clone())
+        match &self.checkpoint {
+            Some(checkpoint) if checkpoint.get_metadata().index >= self.truncated.0.max(request_index) => {
+                Ok(checkpoint.clone())
             }
-            _ => {
-                self.wanted.set(!fetches);
-                Err(StorageError::SnapshotTemporarilyUnavailable.into())
-            }
+            _ => Err(StorageError::SnapshotTemporarilyUnavailable.into()),
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::ports::{HardState, LogReader, Membership, PersistBatch, Recovered};
 use crate::raft_log::{RaftLog, from_entry, snapshot_without_data};
 use crate::raft_snapshot::{Installing, RaftSnapshot};
 use crate::stalls::Stalls;
-use crate::transfer::{Transfers, names_snapshot};
+use crate::transfer::Transfers;
 
 /// One tick of the engine, and the heartbeat between servers, in milliseconds.
 pub const TICK_MS: u64 = 50;
@@ -167,8 +167,6 @@ pub struct Replica {
     hashes: Hashes,
     pub(crate) invariants: Invariants,
     pub(crate) transfers: Transfers,
-    /// The time until the state is encoded again for a server of an earlier version, after it was too large.
-    pub(crate) too_large_for_ms: u64,
     random: u64,
     role: (bool, u64, u64),
     /// Bytes that were applied since the outputs were drained.
@@ -273,7 +271,6 @@ impl Replica {
             hashes: Hashes::default(),
             invariants: Invariants::new(limits.entries_per_check, (checkpoint_index, checkpoint_term)),
             transfers: Transfers::default(),
-            too_large_for_ms: 0,
             random: options.seed | 1,
             role: (false, 0, 0),
             undrained_bytes: 0,
@@ -360,12 +357,14 @@ impl Replica {
     /// Advances the time by the node's monotonic clock. A long gap, as after a pause of the process, counts as 2 ticks
     /// at most, because a delay of this node does not mean that the others are silent.
     pub fn elapse(&mut self, elapsed_ms: u64) -> Result<(), ReplicaError> {
-        self.clock_ms = self.clock_ms.saturating_add(elapsed_ms.min(limits::TIME_STEP_MS));
+        // The wait for the raise is like a time without a leader: no worker can report, so no deadline comes nearer.
+        if self.state.is_served() {
+            self.clock_ms = self.clock_ms.saturating_add(elapsed_ms.min(limits::TIME_STEP_MS));
+        }
         if self.installing.is_some() {
             return Ok(());
         }
         self.tend_transfers(elapsed_ms);
-        self.too_large_for_ms = self.too_large_for_ms.saturating_sub(elapsed_ms);
         self.since_tick_ms = self.since_tick_ms.saturating_add(elapsed_ms).min(2 * TICK_MS);
         self.stalls.elapse(elapsed_ms.min(2 * TICK_MS));
         while self.since_tick_ms >= TICK_MS {
@@ -377,7 +376,7 @@ impl Replica {
         self.since_steal_ms = self.since_steal_ms.saturating_add(elapsed_ms);
         self.settle()?;
         self.watch_followers(elapsed_ms);
-        if self.since_steal_ms >= STEAL_INTERVAL_MS && self.leads() {
+        if self.since_steal_ms >= STEAL_INTERVAL_MS && self.leads() && self.state.is_served() {
             self.since_steal_ms = 0;
             for (worker, attempts) in steal(&self.state, MAX_STOLEN) {
                 self.outputs.push_back(Output::Revoke { worker, attempts });
@@ -416,7 +415,7 @@ impl Replica {
         message_validation::validate(&message, &self.engine)
             .map_err(|what| ReplicaError::Refused { from: message.from, what })?;
         self.stalls.heard(&message);
-        if names_snapshot(&message) && self.must_fetch(&message) {
+        if message.msg_type == MessageType::MsgSnapshot && self.must_fetch(&message) {
             return self.fetch(message);
         }
         self.step(message)
@@ -520,9 +519,6 @@ impl Replica {
             }
         }
         self.engine.mut_store().shrink(self.durable_index.min(self.state.applied_index()));
-        if self.engine.store().wants_offer() {
-            self.offer();
-        }
         Ok(())
     }
 

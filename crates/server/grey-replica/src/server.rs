@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use grey_core::{
-    Abilities, Answer, Applied, AttemptId, Command, Effect, FETCH_LEVEL, FromWorker, Heartbeat, NodeVersion,
-    OPTIONS_LEVEL, RecordSeries, RegisterWorker, Rejection, ReportAnswer, Requester, State, TenantId,
-    ToWorker, WorkerId, WorkerMessage, WorkerSeries, limits,
+    Answer, Applied, AttemptId, Command, Effect, FromWorker, Heartbeat, NodeVersion, RecordSeries,
+    RegisterWorker, Rejection, ReportAnswer, Requester, State, TenantId, ToWorker, WorkerId, WorkerMessage,
+    WorkerSeries, limits,
 };
 use grey_health::{Advice, BreakerState, CallOutcome, CallRefused, Level};
 use grey_proof::{Digest, VerifyingKey};
@@ -16,7 +16,7 @@ use crate::error::ReplicaError;
 use crate::expiry::{Expiry, ExpiryOptions};
 use crate::links::{LinkOptions, Links, OutgoingMessage, Peer, PeerMessage, Waiting};
 use crate::members::RECONCILE_INTERVAL_MS;
-use crate::offers::Offer;
+use crate::offers::offers_for;
 use crate::output::Output;
 use crate::replica::{Replica, Ticket};
 use crate::reports::{Reports, UncheckedReport};
@@ -25,10 +25,6 @@ use crate::worker_monitor::{Endings, MonitorOptions, WorkerMonitor};
 
 /// Tickets of the server's own proposals have this bit; clients' must not.
 const INTERNAL_TICKET_BIT: u64 = 1 << 63;
-
-/// The maximum of sessions that [`Server::elapse`] ends at a time, so that their workers announce their task options
-/// again.
-const SESSIONS_RENEWED: usize = 100;
 
 /// A request or an event of a server. The caller handles them in order.
 #[derive(Debug)]
@@ -52,10 +48,8 @@ pub(crate) struct Session {
     pub(crate) key: VerifyingKey,
     /// Its number, once the announcement was applied.
     pub(crate) worker: Option<WorkerId>,
-    /// Whether the cluster's feature level was too low to store its task options.
-    lacks_options: bool,
     /// The offers that the worker understands and has not got yet.
-    pub(crate) offers: Vec<Offer>,
+    offers: Vec<WorkerMessage>,
     next_number: u64,
     pub(crate) reports: Reports,
 }
@@ -193,7 +187,6 @@ impl Server {
 
     /// Stores the version that another server has reported. The leader proposes to store it in the state.
     pub fn heard_version(&mut self, server: u64, version: NodeVersion) {
-        self.replica.set_fetching(server, version.understands >= FETCH_LEVEL);
         // The sender belongs to the cluster, perhaps by an entry that is not applied here yet.
         self.versions.insert(server, version);
         if self.versions.len() > limits::SERVERS {
@@ -385,17 +378,6 @@ impl Server {
         }
     }
 
-    /// Ends sessions of workers whose task options could not be stored, once the feature level allows it, so that they
-    /// announce themselves again. Not all at once, because each announcement is compared with all running attempts.
-    fn renew_sessions(&mut self) {
-        if self.replica.state().feature_level() < OPTIONS_LEVEL {
-            return;
-        }
-        let lacking = self.sessions.iter().filter(|(_, session)| session.lacks_options);
-        let nodes: Vec<Digest> = lacking.map(|(node, _)| *node).take(SESSIONS_RENEWED).collect();
-        nodes.into_iter().for_each(|node| self.end_session(node));
-    }
-
     /// Advances the time by the node's monotonic clock. Call it before handling messages that arrived meanwhile,
     /// because the server grants leases by the time since its leadership was confirmed.
     pub fn elapse(&mut self, elapsed_ms: u64) -> Result<(), ReplicaError> {
@@ -408,8 +390,6 @@ impl Server {
         self.since_reconcile_ms = self.since_reconcile_ms.saturating_add(elapsed_ms);
         if self.since_reconcile_ms >= RECONCILE_INTERVAL_MS {
             self.since_reconcile_ms = 0;
-            self.renew_sessions();
-            self.make_late_offers();
             self.reconcile_membership(now_ms)?;
         }
         let Some(watch) = &mut self.watch else { return Ok(()) };
@@ -481,33 +461,27 @@ impl Server {
 
     /// Proposes a command of a node about its own worker.
     fn propose_for(&mut self, node: Digest, worker: WorkerId, command: Command) {
-        if self.speaks_for(node, worker) && command.feature_level() <= self.replica.state().feature_level() {
+        if self.speaks_for(node, worker) {
             self.propose_own(Pending::Unanswered, command);
         }
     }
 
-    fn announced(&mut self, node: Digest, key: &VerifyingKey, mut body: RegisterWorker) {
+    fn announced(&mut self, node: Digest, key: &VerifyingKey, body: RegisterWorker) {
         let newer = |known: &Session| (body.incarnation, body.session) > (known.incarnation, known.session);
         // A node can announce only itself. An announcement that is not newer than the session has been answered.
         if body.node != node || self.sessions.get(&node).is_some_and(|known| !newer(known)) {
             return;
         }
-        if !self.replica.leads() {
+        if !self.replica.leads() || !self.replica.state().is_served() {
             return self.unavailable(node, body.incarnation, body.session);
         }
-        let offers = Offer::for_abilities(&body.abilities);
-        let lacks_options =
-            !body.abilities.is_empty() && self.replica.state().feature_level() < OPTIONS_LEVEL;
-        if lacks_options {
-            body.abilities = Abilities::default();
-        }
+        let offers = offers_for(&body.abilities);
         let session = body.session;
         let opened = Session {
             incarnation: body.incarnation,
             session,
             key: *key,
             worker: None,
-            lacks_options,
             offers,
             next_number: 0,
             reports: Reports::default(),
@@ -632,6 +606,10 @@ impl Server {
                 if let Some(ticket) = ticket {
                     self.admission.applied(ticket, self.now_ms);
                 }
+                // This entry may have raised the feature level.
+                if self.replica.leads() {
+                    self.begin_watch()?;
+                }
                 let pending = ticket.and_then(|ticket| self.pending.remove(&ticket.0));
                 let ticket = if pending.is_some() { None } else { ticket };
                 if let Some(pending) = pending {
@@ -692,7 +670,15 @@ impl Server {
             for (node, known) in core::mem::take(&mut self.sessions) {
                 self.unavailable(node, known.incarnation, known.session);
             }
-        } else if self.watch.is_none()
+            return Ok(());
+        }
+        self.begin_watch()
+    }
+
+    /// Begins to watch the workers, once they can register. Before that, their silence says nothing about them.
+    fn begin_watch(&mut self) -> Result<(), ReplicaError> {
+        if self.watch.is_none()
+            && self.replica.state().is_served()
             && let Some(options) = &self.watch_options
         {
             self.watch = Some(WorkerMonitor::new(options, self.replica.state(), self.now_ms)?);
@@ -746,12 +732,15 @@ impl Server {
                     return Ok(());
                 };
                 known.worker = Some(*worker);
+                let offers = core::mem::take(&mut known.offers);
                 self.recalls.forget(*worker);
                 if let Some(watch) = &mut self.watch {
                     watch.registered(*worker, self.replica.state(), self.now_ms)?;
                 }
                 // Once registered, the worker sends its unanswered reports again.
-                self.make_offers(*node);
+                for offer in offers {
+                    self.send_in(*node, *session, offer);
+                }
                 let message = WorkerMessage::Registered { worker: *worker, unknown: unknown.clone() };
                 self.send_in(*node, *session, message);
             }

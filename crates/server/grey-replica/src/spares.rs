@@ -1,7 +1,7 @@
 //! Spare servers. A spare takes the place of a voter that stays lost. One entry decides it, and the membership follows
 //! in one change, so that the cluster never depends on the spare before it votes.
 
-use grey_core::{NodeRole, NodeRow, NodeStanding, SPARE_LEVEL, SetSpare};
+use grey_core::{NodeRole, NodeRow, NodeStanding, SetSpare};
 
 use crate::followers::FollowerState;
 use crate::reconfigure::MemberChange;
@@ -37,7 +37,7 @@ impl Server {
     /// missing.
     pub(crate) fn replacement(&self) -> Option<SetSpare> {
         let (replica, state) = (self.replica(), self.state());
-        let after_ms = self.replace_lost_after_ms.filter(|_| state.feature_level() >= SPARE_LEVEL)?;
+        let after_ms = self.replace_lost_after_ms?;
         let membership = replica.membership();
         let votes = |row: &NodeRow| row.server.is_some_and(|number| membership.voters.contains(&number));
         let spares = || {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use grey_core::{State, StateLoader};
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::Message;
 use raft::{ProgressState, SnapshotStatus, StateRole};
 
 use crate::error::ReplicaError;
@@ -18,7 +18,7 @@ use crate::ports::Membership;
 use crate::raft_log::snapshot_without_data;
 use crate::replica::Replica;
 
-/// The interval in milliseconds at which a snapshot is named or sent again to a follower. A follower that is fetching
+/// The interval in milliseconds at which a snapshot is named again to a follower. A follower that is fetching
 /// one ignores the message.
 const REPEATED_AFTER_MS: u64 = 5_000;
 /// The log is kept for a follower until it has been silent for this time, in milliseconds.
@@ -46,7 +46,7 @@ pub(crate) struct Transfers {
 }
 
 impl Transfers {
-    /// Reports that a snapshot was named or sent to a follower.
+    /// Reports that a snapshot was named to a follower.
     pub(crate) fn sent(&mut self, to: u64, index: u64, applied_bytes: u64) {
         let behind = Behind { index, applied_bytes, waited_ms: 0, silent_ms: 0 };
         self.behind.entry(to).or_insert(behind).waited_ms = 0;
@@ -106,18 +106,7 @@ impl core::fmt::Debug for FetchedSnapshot {
     }
 }
 
-/// Whether a message names a snapshot and does not carry it.
-pub(crate) fn names_snapshot(message: &Message) -> bool {
-    message.msg_type == MessageType::MsgSnapshot && message.get_snapshot().data.is_empty()
-}
-
 impl Replica {
-    /// Sets whether another server fetches snapshots, and so receives only their position. A [`crate::Server`] derives
-    /// it from the other server's version.
-    pub fn set_fetching(&mut self, server: u64, fetches: bool) {
-        self.engine.mut_store().set_fetching(server, fetches);
-    }
-
     /// Whether this server lacks the snapshot that a message names. If not, the engine answers without its data.
     pub(crate) fn must_fetch(&self, message: &Message) -> bool {
         let (raft, metadata) = (&self.engine.raft, message.get_snapshot().get_metadata());
@@ -212,9 +201,6 @@ impl Replica {
             if !has_caught_up && !is_given_up {
                 self.transfers.behind.insert(to, behind);
             }
-        }
-        if self.transfers.behind.is_empty() {
-            self.engine.mut_store().set_offer(None);
         }
     }
 }

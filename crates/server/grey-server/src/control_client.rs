@@ -178,11 +178,6 @@ impl ControlClient {
         answer.await.map_err(|_| gone())
     }
 
-    /// The feature level in force, as this server knows it.
-    pub async fn feature_level(&self) -> Result<u16, Problem> {
-        self.read_local(|replica| replica.state().feature_level()).await
-    }
-
     /// Asks a given server, or any, to become leader, and returns its number. The transfer may still fail.
     pub(crate) async fn transfer_leadership(&self, to: Option<u64>) -> Result<u64, ReplicaError> {
         let (reply, answer) = oneshot::channel();

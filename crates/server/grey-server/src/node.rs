@@ -42,6 +42,7 @@ use crate::gather::Gatherer;
 use crate::health::{Peers, ServerHealth};
 use crate::history::cache_index::Index;
 use crate::history::records::Records;
+use crate::leader::raise::RaiseObstacle;
 use crate::oidc::Providers;
 use crate::proofs::{Cosigners, Prover};
 use crate::remote_logs::RemoteLogs;
@@ -134,6 +135,8 @@ pub struct Node {
     pub health: Arc<ServerHealth>,
     /// The conditions that this server sees of itself. The worker of a local cluster shares them.
     pub troubles: Troubles,
+    /// The reason why a cluster below the oldest served level has not risen yet.
+    pub raise_obstacle: RaiseObstacle,
     pub pressure: Arc<Pressure>,
     pub meters: Arc<Meters>,
     /// Exports traces, if they are on.
@@ -231,8 +234,6 @@ pub struct ServerParts<'a> {
     pub bucket: Option<Bucket>,
     pub issuing: Arc<Issuing>,
     pub remote_logs: Arc<RemoteLogs>,
-    /// The trust with which it calls the API of other servers.
-    pub client_trust: grey_api::Trust,
 }
 
 impl NodeKind<'_> {
@@ -246,7 +247,7 @@ impl NodeKind<'_> {
 
 impl ServerParts<'_> {
     fn for_health(&self, server: u64) -> (Peers, grey_trust::IdentityHandle) {
-        (Peers::new(server, self.link.servers(), self.client_trust.clone()), self.link.identity.clone())
+        (Peers::new(server, self.link.servers()), self.link.identity.clone())
     }
 }
 
@@ -340,6 +341,7 @@ impl Node {
             providers: Providers::new(config.map(|config| config.oidc.clone()).unwrap_or_default()),
             health: Arc::new(health),
             troubles,
+            raise_obstacle: RaiseObstacle::default(),
             pressure: threads.pressure.clone(),
             meters: threads.meters.clone(),
             traces: Traces::start(options.traces, &options.span_source, threads.meters.clone())?,

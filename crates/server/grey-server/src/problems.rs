@@ -33,6 +33,9 @@ pub(crate) fn not_leading(error: &ReplicaError) -> Problem {
         ReplicaError::NotLeader { .. } => Problem::new(ErrorCode::Unavailable, error.to_string())
             .hint("try again in a moment; another server may answer")
             .retry_after_ms(200),
+        ReplicaError::NotRaised { .. } => Problem::new(ErrorCode::Unavailable, error.to_string())
+            .hint("`grey cluster status` says what it waits for")
+            .retry_after_ms(200),
         ReplicaError::Overloaded => {
             Problem::new(ErrorCode::Overloaded, error.to_string()).retry_after_ms(200)
         }

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use grey_core::Command;
 use grey_core::NodeVersion;
+use grey_core::{Command, RaiseFeatureLevel};
 use grey_replica::{
     LogEntry, LogReader, Membership, Options, Output, PersistBatch, ReadError, Recovered, Replica,
     ReplicaError, TICK_MS, Ticket,
@@ -146,7 +146,8 @@ impl TestCluster {
         self.replica.propose(Ticket(1), Command::Bootstrap(body)).expect("a leader takes proposals");
         self.drain();
         self.acknowledge();
-        self.replica.propose(Ticket(2), Command::Tick).expect("a leader takes proposals");
+        let raise = RaiseFeatureLevel::to(self.replica.state().feature_level() + 1);
+        self.replica.propose(Ticket(2), Command::RaiseFeatureLevel(raise)).expect("a leader takes proposals");
         self.drain();
         assert!(self.applied >= 2);
     }
@@ -310,7 +311,8 @@ pub(crate) fn messages(data: &[u8]) {
             0 => cluster.replica.elapse(u64::from(bytes.byte()) * 8),
             1 | 2 => cluster.replica.elapse(TICK_MS * 2),
             3..=5 => cluster.sync(),
-            6 => proposed(cluster.replica.propose(Ticket(3), Command::Tick)),
+            // A cluster that has just been founded takes few other commands.
+            6 => proposed(cluster.replica.propose(Ticket(3), founding().command)),
             7 => proposed(cluster.replica.read(Ticket(4))),
             8 => {
                 let raw = bytes.slice(255).to_vec();

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{
-    Command, CreateTenant, GroupSubmission, Quota, QuotaResource, RESOURCE_QUOTA_LEVEL, RateLimit, Resources,
-    Retries, STORAGE_LEVEL, SetResourceQuota, SetTenantQuota, State, TaskDefaults, TaskSpec, TenantId,
+    Command, CreateTenant, GroupSubmission, Quota, QuotaResource, RateLimit, Resources, Retries,
+    SetResourceQuota, SetTenantQuota, State, TaskDefaults, TaskSpec, TenantId,
 };
 
 use crate::random::Stream;
@@ -156,11 +156,6 @@ impl MixedTenants {
                     rate: Some(quota.rate),
                 }));
             }
-            let in_force = |limited: &QuotaResource| {
-                let level =
-                    if *limited == QuotaResource::Storage { STORAGE_LEVEL } else { RESOURCE_QUOTA_LEVEL };
-                state.feature_level() >= level
-            };
             let present =
                 |limited: &QuotaResource| state.resource_quota(Some(tenant)).and_then(|row| row.get(limited));
             let limits: BTreeMap<QuotaResource, Option<u64>> = held
@@ -169,7 +164,7 @@ impl MixedTenants {
                 .map(|(limited, most)| {
                     (limited.clone(), Some(most).filter(|_| !calm || limited != QuotaResource::Storage))
                 })
-                .filter(|(limited, most)| in_force(limited) && present(limited) != *most)
+                .filter(|(limited, most)| present(limited) != *most)
                 .collect();
             if !limits.is_empty() {
                 commands.push(Command::SetResourceQuota(SetResourceQuota { tenant: Some(tenant), limits }));

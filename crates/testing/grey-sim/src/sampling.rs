@@ -1,9 +1,6 @@
 //! A busy cluster of 4 workers that checks results by sample, for measuring what that costs and finds.
 
-use grey_core::{
-    CheckBatch, Command, GroupSubmission, OLDEST_FEATURE_LEVEL, RaiseFeatureLevel, Sampling, SetSampling,
-    State, Submit, TRUST_LEVEL, TaskId, limits,
-};
+use grey_core::{CheckBatch, Command, GroupSubmission, Sampling, SetSampling, State, Submit, TaskId, limits};
 use grey_proof::Digest;
 
 use crate::checkers::Broken;
@@ -36,9 +33,6 @@ impl SampledCluster {
             Scenario::start(&ScenarioOptions { servers: 1, workers: WORKERS, clients: 1, ..usual })?;
         let mut cluster = SampledCluster { scenario };
         (0..WORKERS).for_each(|worker| cluster.set_outputs(worker, Outputs::Fixed("right")));
-        for level in OLDEST_FEATURE_LEVEL + 1..=TRUST_LEVEL {
-            cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)))?;
-        }
         let key = Digest::of(&seed.to_be_bytes()).0;
         let sampling = Some(Sampling { floor_ppm: limits::DEFAULT_SAMPLE_FLOOR_PPM, key });
         cluster.propose(Command::SetSampling(SetSampling { sampling }))?;

@@ -2,8 +2,8 @@
 //! most due times are proposed several times. Runs that overlap wait for earlier ones.
 
 use grey_core::{
-    AUTOMATION_LEVEL, Command, DueRun, Entry, MissedRuns, Overlap, RemoveSchedule, ScheduleDefinition,
-    ScheduleProgress, SetSchedule, StartScheduledRun, TenantId,
+    Command, DueRun, Entry, MissedRuns, Overlap, RemoveSchedule, ScheduleDefinition, ScheduleProgress,
+    SetSchedule, StartScheduledRun, TenantId,
 };
 
 use crate::network::NodeIndex;
@@ -26,9 +26,6 @@ impl World {
         else {
             return Vec::new();
         };
-        if state.feature_level() < AUTOMATION_LEVEL {
-            return Vec::new();
-        }
         let now_ms = WALL_MS + self.now_us / 1_000;
         let next = |overlap: Overlap| {
             let name = format!("{overlap:?}").to_lowercase();

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use grey_core::{
-    Applied, Command, Effect, FromWorker, HistoryRecord, JobId, NodeStanding, NodeVersion, OPTIONS_LEVEL,
-    State, ToWorker,
+    Applied, Command, Effect, FromWorker, HistoryRecord, JobId, NodeStanding, NodeVersion, State, ToWorker,
 };
 use grey_proof::{Digest, VerifyingKey, stored_hash_count};
 use grey_replica::{
@@ -386,12 +385,6 @@ impl Server {
                 let ticket = self.ticket();
                 match ask {
                     Ask::Propose(mut command) => {
-                        // Clients use options only when every server of the cluster can store them.
-                        if let Command::Submit(body) = &mut *command
-                            && self.server.state().feature_level() < OPTIONS_LEVEL
-                        {
-                            body.groups.iter_mut().for_each(|group| group.spec.options = Default::default());
-                        }
                         if self.node_mutant == Some(crate::NodeMutant::TrustSender)
                             && let Command::Cancel(body) = &mut *command
                             && let grey_core::Target::Job(job) = body.target
@@ -494,7 +487,7 @@ impl Server {
                 ServerOutput::Refused(ticket, error) => {
                     let told = match error {
                         ReplicaError::NotLeader { leader } => Told::NotLeader(leader),
-                        ReplicaError::Overloaded => Told::Overloaded(None),
+                        ReplicaError::Overloaded | ReplicaError::NotRaised { .. } => Told::Overloaded(None),
                         ReplicaError::AdmissionControl(refusal) => Told::Overloaded(Some(refusal)),
                         // Only an operator proposes commands that are not in force yet, and retries them.
                         ReplicaError::Rejected(_) => Told::Overloaded(None),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use grey_core::{
     Applied, Command, DeleteContent, Effect, HistoryRecord, JobId, JobRecord, ReleaseStorage, Retained,
-    STORAGE_LEVEL, SetRetention, State, StoredBytes,
+    SetRetention, State, StoredBytes,
 };
 
 use crate::checkers::charges::stored_by;
@@ -84,9 +84,6 @@ impl World {
         else {
             return Vec::new();
         };
-        if state.feature_level() < STORAGE_LEVEL {
-            return Vec::new();
-        }
         if state.retention().is_none() {
             let times_ms = Retained::ALL.into_iter().map(|retained| (retained, RETENTION_MS)).collect();
             return vec![Command::SetRetention(SetRetention { times_ms })];

@@ -1,10 +1,10 @@
 //! Upgrades in a storm. Servers start with an earlier version and are upgraded one after the other. Then the feature
-//! level is raised. Tenants' quotas need that level, and change during the run.
+//! level is raised. Tenants' quotas change during the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{
-    Command, NEWEST_FEATURE_LEVEL, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL, Quota, QuotaResource,
+    Command, NEWEST_FEATURE_LEVEL, NodeStanding, NodeVersion, OLDEST_SERVED_LEVEL, Quota, QuotaResource,
     RaiseFeatureLevel, RateLimit, ResourceQuota, SetNodeStanding, SetResourceQuota, SetTenantQuota, TenantId,
 };
 use grey_proof::Digest;
@@ -70,7 +70,7 @@ impl World {
     pub fn version(&self, index: NodeIndex) -> NodeVersion {
         let newest = NodeVersion::newest("simulated");
         let earlier = self.plan.has(Fault::Upgrade) && !self.upgrade.upgraded.contains(&index);
-        let understands = if earlier { OLDEST_FEATURE_LEVEL } else { newest.understands };
+        let understands = if earlier { OLDEST_SERVED_LEVEL } else { newest.understands };
         NodeVersion { understands, ..newest }
     }
 
@@ -149,7 +149,7 @@ impl World {
             self.counters.count(Fault::Upgrade);
         }
         let mut commands = Vec::new();
-        if (OLDEST_FEATURE_LEVEL..NEWEST_FEATURE_LEVEL).contains(&in_force) {
+        if (OLDEST_SERVED_LEVEL..NEWEST_FEATURE_LEVEL).contains(&in_force) {
             // The command is usually too early. Then the leader must refuse it before it is in any log.
             commands.push(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(in_force + 1)));
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use grey_core::{Applied, AttemptId, Command, JobId, Outcome, Resources, WorkerMessage};
+use grey_core::{Applied, AttemptId, Command, JobId, Outcome, RaiseFeatureLevel, Resources, WorkerMessage};
 use grey_proof::{Digest, VerifyingKey};
 use grey_replica::{MonitorOptions, ServerOptions, UncheckedReport};
 
@@ -29,6 +29,8 @@ use crate::upgrade::Upgrade;
 use crate::worker::{self, Identity, Worker};
 use crate::workload::{Client, ClientRole, bootstrap};
 
+/// The time after which the founding proposes a feature level again, in microseconds.
+const REPEAT_RAISE_US: u64 = 500_000;
 /// Tick interval of servers, in microseconds.
 const TICK_US: u64 = 50_000;
 /// Number of the client that only reads. Clients for tenants that come and go have higher numbers.
@@ -222,6 +224,8 @@ pub struct World {
     pub node_mutant: Option<crate::NodeMutant>,
     highest_applied: u64,
     founded_term: u64,
+    /// The feature level that the founding has proposed last, and when.
+    founding_raise: (u16, u64),
 }
 
 impl World {
@@ -318,6 +322,7 @@ impl World {
             node_mutant: None,
             highest_applied: 0,
             founded_term: 0,
+            founding_raise: (0, 0),
         }
     }
 
@@ -534,10 +539,29 @@ impl World {
                 _ => Ok(()),
             };
         }
+        if !replica.state().is_served() {
+            return self.raise_founded(index);
+        }
         self.operate(index)?;
         self.carry_out_orders(index)?;
         self.carry_out_forgeries(index)?;
         self.carry_out_upgrade(index)
+    }
+
+    /// Proposes the next feature level of a new cluster, and again if that proposal gets lost.
+    fn raise_founded(&mut self, index: NodeIndex) -> Result<(), server::Ended> {
+        let Some(Process::Server(server)) = self.nodes.get_mut(index).map(|node| &mut node.process) else {
+            return Ok(());
+        };
+        let state = server.replica().state();
+        let level = state.feature_level() + 1;
+        let (proposed, at_us) = self.founding_raise;
+        let is_in_flight = proposed == level && self.now_us < at_us + REPEAT_RAISE_US;
+        if is_in_flight || state.meta().cluster.is_none() || state.may_raise_to(level).is_err() {
+            return Ok(());
+        }
+        self.founding_raise = (level, self.now_us);
+        server.propose(vec![Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))])
     }
 
     /// Ends the turn of a server. Its requests take effect at the end of the turn, when the next one may begin.

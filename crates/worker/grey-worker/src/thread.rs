@@ -236,7 +236,7 @@ impl Worker {
         if self.wiring.inputs.waits_for_bucket.swap(false, Ordering::Relaxed) {
             for (attempt, pending) in &self.preparing {
                 if pending.begun.is_some_and(|begun| begun.elapsed() >= MAX_BUCKET_WAIT) {
-                    self.agent.park_unstarted(*attempt);
+                    self.agent.park(*attempt);
                 }
             }
         }

@@ -123,12 +123,9 @@ impl Agent {
 
     /// Asks for the attempts that have outgrown their tolerance. Each heartbeat repeats an unanswered request.
     fn ask_for_tolerances(&mut self, worker: WorkerId) {
-        if !self.may_extend {
-            return;
-        }
         let running = self.held.iter().filter(|(_, held)| held.phase == HeldPhase::Running);
         let outgrown = running.filter_map(|(attempt, held)| {
-            let age = held.age.as_ref().filter(|age| self.may_return || !age.is_fetching)?;
+            let age = held.age.as_ref()?;
             let age_ms = age.at(self.now_us);
             age.tolerance.is_outgrown(age_ms).then_some((*attempt, age_ms))
         });

@@ -14,24 +14,16 @@ impl Agent {
         }
     }
 
-    /// Like [`Agent::park`], for an attempt whose inputs wait. If it [is parked](Agent::is_parked), it has to be returned.
-    pub fn park_unstarted(&mut self, attempt: AttemptId) {
-        if self.may_return {
-            self.park(attempt);
-        }
-    }
-
     /// Whether other attempts have its resources, so that it must not start.
     pub fn is_parked(&self, attempt: &AttemptId) -> bool {
         self.held.get(attempt).is_some_and(|held| held.is_parked)
     }
 
-    /// Reports that the output of an attempt waits. Call this again while it does, because the message can get lost.
+    /// Reports that the inputs or the output of an attempt wait. Call this again while they do, because the message can get
+    /// lost. An attempt that [is parked](Agent::is_parked) before its start has to be returned.
     pub fn park(&mut self, attempt: AttemptId) {
         let Link::Up(worker) = self.link else { return };
-        if self.sampled.is_offered
-            && let Some(mut held) = self.held.remove(&attempt)
-        {
+        if let Some(mut held) = self.held.remove(&attempt) {
             self.free(&mut held);
             self.held.insert(attempt, held);
             self.outputs.push_back(Output::Send(FromWorker::Park(ParkAttempt { worker, attempt })));

@@ -11,13 +11,10 @@ use super::{Agent, Link, Output};
 pub(super) struct Sampled {
     /// Each with whether this session's leader has its earlier samples.
     series: BTreeMap<AttemptId, (Series, bool)>,
-    /// Whether this session's leader takes samples.
-    pub(super) is_offered: bool,
 }
 
 impl Sampled {
     pub(super) fn begin_session(&mut self) {
-        self.is_offered = false;
         self.series.values_mut().for_each(|(_, is_sent)| *is_sent = false);
     }
 }
@@ -28,7 +25,7 @@ impl Agent {
         let mut series = core::mem::take(&mut self.sampled.series);
         series.retain(|attempt, _| self.held.contains_key(attempt) || self.has_result(*attempt));
         let worker = match self.link {
-            Link::Up(worker) if self.sampled.is_offered => Some(worker),
+            Link::Up(worker) => Some(worker),
             _ => None,
         };
         let mut unsent = Vec::new();
@@ -48,7 +45,7 @@ impl Agent {
 
     /// Sends the series of attempts whose results follow. A single sample tells less than the result.
     pub(super) fn send_series(&mut self, worker: WorkerId, finished: &[Finished]) {
-        if !self.sampled.is_offered || self.sampled.series.is_empty() {
+        if self.sampled.series.is_empty() {
             return;
         }
         let attempts = finished

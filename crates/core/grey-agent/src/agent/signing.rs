@@ -7,8 +7,8 @@ use super::Agent;
 use crate::error::AgentError;
 
 impl Agent {
-    /// Signs the statements of a report, in the version that the session takes. The salt is secret, and each report of
-    /// each process has its own. So a restarted worker signs its unreported results again under another one.
+    /// Signs the statements of a report. The salt is secret, and each report of each process has its own. So a
+    /// restarted worker signs its unreported results again under another one.
     pub(super) fn sign(&self, sequence: u64, runs: &[ReportedRun]) -> Result<Option<SignedRoot>, AgentError> {
         if runs.is_empty() {
             return Ok(None);
@@ -16,11 +16,7 @@ impl Agent {
         let signer = &self.options.signer;
         let salt =
             derive_seed(&self.options.salt_seed, &format!("salt/{}/{sequence}", self.options.incarnation));
-        // A new session offers its versions only after the first reports may have left.
-        let needs_version_2 = runs
-            .iter()
-            .any(|run| !run.finished.manifests.is_empty() || run.finished.result.added.influences.is_some());
-        let version = if needs_version_2 { StatementVersion::V2 } else { self.statements };
+        let version = StatementVersion::V2;
         let root = report_root(signer, version, &salt, runs)?;
         let leaf_count = runs.iter().map(|run| run.finished.tasks.count).fold(0u32, u32::saturating_add);
         let header = ReportHeader {

@@ -1,15 +1,12 @@
 //! The end of a worker whose machine goes away.
 
-use grey_core::{Command, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, Outcome, RaiseFeatureLevel};
+use grey_core::Outcome;
 
 use super::{TestCluster, USAGE, process, result};
 
 #[test]
 fn draining_worker_returns_tasks_that_it_cannot_finish_and_uses_up_no_retry() {
     let mut cluster = TestCluster::new();
-    for level in OLDEST_FEATURE_LEVEL + 1..=NEWEST_FEATURE_LEVEL {
-        cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).unwrap();
-    }
     let mut spec = process(500);
     spec.retries.infrastructure = 0;
     let job = cluster.submit_spec(spec, 10);

@@ -14,9 +14,9 @@ use grey_agent::{Adoptable, Agent, AgentOptions, Output, Start, StopReason, Work
 use grey_core::{
     Abilities, Ability, Answer, Assignment, AttemptId, AttemptResult, Bootstrap, Cancel, ChangeTimeout,
     Command, Content, Devices, Effect, Entry, Epoch, FromWorker, GroupSubmission, HistoryRecord, JobId,
-    LoseWorker, Outcome, Placement, RegisterWorker, Rejection, ReportAnswer, ReportRecord, ReportRefusal,
-    Resources, SandboxLevel, Signer, State, Submit, Target, TaskDefaults, TaskId, TaskRange, TaskSpec,
-    TenantId, TenantRecord, ToWorker, Usage, WorkerId, WorkerMessage, apply_entry, check_report, leaves,
+    LoseWorker, OLDEST_SERVED_LEVEL, Outcome, Placement, RaiseFeatureLevel, Rejection, ReportAnswer,
+    ReportRecord, ReportRefusal, Resources, SandboxLevel, Signer, State, Submit, Target, TaskDefaults,
+    TaskId, TaskRange, TaskSpec, TenantId, TenantRecord, Usage, WorkerId, apply_entry, check_report, leaves,
     plan,
 };
 use grey_health::LeaseOptions;
@@ -78,8 +78,6 @@ struct TestCluster {
     adopted: Vec<AttemptId>,
     released: Vec<AttemptId>,
     connected: bool,
-    /// Whether the leader has the worker sign statements of version 2.
-    takes_version_2: bool,
 }
 
 impl TestCluster {
@@ -94,6 +92,12 @@ impl TestCluster {
         let tenants = vec![TenantRecord { name: "default".to_owned(), defaults }];
         let body = Bootstrap { cluster: Digest::of(b"cluster"), wall_ms: 1, tenants };
         apply_entry(&mut state, 1, 1, Entry { time_ms: 0, command: Command::Bootstrap(body) });
+        for level in state.feature_level() + 1..=OLDEST_SERVED_LEVEL {
+            let command = Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level));
+            let index = state.applied_index() + 1;
+            apply_entry(&mut state, 1, index, Entry { time_ms: 0, command });
+        }
+
         TestCluster {
             state,
             agent: Agent::new(options(1), key(), [], &[]).unwrap(),
@@ -108,7 +112,6 @@ impl TestCluster {
             released: Vec::new(),
             starts: BTreeMap::new(),
             connected: true,
-            takes_version_2: false,
         }
     }
 
@@ -132,15 +135,6 @@ impl TestCluster {
             }
         }
         applied.answer
-    }
-
-    /// Advances the cluster's time, in steps of the allowed size.
-    fn pass(&mut self, ms: u64) {
-        let target_ms = self.state.meta().time_ms + ms;
-        while self.state.meta().time_ms < target_ms {
-            let index = self.state.applied_index() + 1;
-            apply_entry(&mut self.state, 1, index, Entry { time_ms: target_ms, command: Command::Tick });
-        }
     }
 
     fn submit(&mut self, tasks: u32) -> JobId {
@@ -188,13 +182,6 @@ impl TestCluster {
         for output in outputs {
             match output {
                 Output::Send(FromWorker::Register(body)) if self.connected => {
-                    if self.takes_version_2 {
-                        let (incarnation, session) = (body.incarnation, body.session);
-                        let message = WorkerMessage::SignVersion2;
-                        self.agent.receive(ToWorker { incarnation, session, number: 0, message }, 1);
-                    }
-                    // As a leader does at this feature level.
-                    let body = RegisterWorker { abilities: Abilities::default(), ..body };
                     match self.propose(Command::RegisterWorker(body)) {
                         Ok(Answer::Registered { worker, unknown }) => self.agent.registered(worker, &unknown),
                         other => panic!("{other:?}"),
@@ -534,9 +521,6 @@ fn lost_worker_drops_earlier_results_and_their_tasks_run_again() {
     while let Some(attempt) = cluster.running.pop_front() {
         cluster.agent.finished(attempt, result(Outcome::Exited(0)), USAGE);
     }
-    cluster.run(true);
-    assert_eq!(cluster.executed.len(), before.len(), "in quarantine it gets nothing");
-    cluster.pass(30_000);
     // Then: it had to announce itself, and to leave those results out.
     cluster.run(true);
     assert_eq!(cluster.counts[&job].completed, 3);
@@ -625,7 +609,7 @@ fn devices_are_exclusive_and_do_not_delay_deviceless_tasks() {
     let second = AttemptId { task: TaskId(2), epoch: Epoch(1) };
     cluster.running.retain(|attempt| *attempt != second);
     cluster.agent.finished(second, result(Outcome::Exited(0)), USAGE);
-    cluster.turn();
+    cluster.run(false);
     // Then: the third has its device.
     assert_eq!(numbers(&cluster, 3), [("gpu".to_owned(), vec![1])]);
 }

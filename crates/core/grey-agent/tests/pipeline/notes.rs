@@ -1,13 +1,13 @@
-//! The notes of results, which only a cluster at their level can read.
+//! The notes of results.
 
 use grey_agent::{Output, StopReason, stopped_before_start, unstarted};
-use grey_core::{AttemptResult, FromWorker, Outcome, Usage, WorkerMessage};
+use grey_core::{AttemptResult, FromWorker, Outcome, Usage};
 
 use super::fetching::{ATTEMPT, after, fetching};
 
-/// A result as an agent with this offer reports it.
-fn reported(offer: WorkerMessage, result: AttemptResult) -> AttemptResult {
-    let mut agent = fetching(vec![offer]);
+/// A result as an agent reports it.
+fn reported(result: AttemptResult) -> AttemptResult {
+    let mut agent = fetching();
     agent.finished(ATTEMPT, result, Usage::default());
     after(&mut agent, 100);
     agent.persisted();
@@ -19,19 +19,17 @@ fn reported(offer: WorkerMessage, result: AttemptResult) -> AttemptResult {
 }
 
 #[test]
-fn agent_reports_notes_only_after_the_offer_and_keeps_the_words() {
+fn agent_reports_notes_and_keeps_the_words() {
     let (expired, _) = stopped_before_start(StopReason::LeaseEnded, 0);
-    for (offer, count) in [(WorkerMessage::OfferReturns, None), (WorkerMessage::OfferNotes, Some(1))] {
-        let result = reported(offer, expired.clone());
-        assert!(result.is_lease_expiry() && result.message == "the worker's lease expired");
-        assert_eq!(result.added.notes.map(|notes| notes.len()), count);
-    }
+    let result = reported(expired);
+    assert!(result.is_lease_expiry() && result.message == "the worker's lease expired");
+    assert_eq!(result.added.notes.map(|notes| notes.len()), Some(1));
 }
 
 #[test]
 fn agent_reports_an_empty_list_of_notes_only_with_a_message() {
     for (message, notes) in [("", None), ("the worker's lease expired", Some(Vec::new()))] {
         let (result, _) = unstarted(Outcome::Infrastructure, message, 0);
-        assert_eq!(reported(WorkerMessage::OfferNotes, result).added.notes, notes);
+        assert_eq!(reported(result).added.notes, notes);
     }
 }

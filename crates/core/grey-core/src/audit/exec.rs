@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::description::{Audited, Description};
 use super::rows::audit_text;
-use crate::model::{Answer, AttemptId, ENTERING_LEVEL, EXEC_LEVEL, TenantId};
+use crate::model::{Answer, AttemptId, TenantId};
 use crate::state::{Stop, Transaction};
 
 /// Records that a program was started inside of a running attempt, or has ended. A start marks the attempt as
@@ -22,8 +22,8 @@ pub struct RecordExec {
 impl RecordExec {
     pub(crate) fn feature_level(&self) -> u16 {
         match self.event {
-            ExecEvent::Begun | ExecEvent::Ended(_) => EXEC_LEVEL,
-            ExecEvent::ChannelOpened | ExecEvent::ChannelClosed => ENTERING_LEVEL,
+            ExecEvent::Begun | ExecEvent::Ended(_) => 18,
+            ExecEvent::ChannelOpened | ExecEvent::ChannelClosed => 36,
         }
     }
 }

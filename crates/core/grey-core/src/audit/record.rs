@@ -4,7 +4,7 @@ use grey_proof::{AuditOutcome, AuditRecord, leaf_hash, utc};
 
 use super::description::Description;
 use super::rows::{AuditRow, CLUSTER_ACTOR, RecordRefusals, Requester, audit_text};
-use crate::model::{AUDIT_LEVEL, Answer, AuditLeaf, Effect, HistoryRecord, Rejection, limits};
+use crate::model::{Answer, AuditLeaf, Effect, HistoryRecord, Rejection, limits};
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
 impl Transaction<'_> {
@@ -15,7 +15,7 @@ impl Transaction<'_> {
         description: Description,
         requester: Option<&Requester>,
     ) -> Result<(), Stop> {
-        if self.rows.meta.feature_level < AUDIT_LEVEL {
+        if self.old_rules().lacks_audit_records() {
             return Ok(());
         }
         let Description { action, target, tenant, change } = description;

@@ -1,11 +1,11 @@
 //! Audit records: who changed tenants, tokens, nodes or the cluster, and whose requests were refused.
 //!
-//! From [`crate::AUDIT_LEVEL`] on, every applied change of this kind appends a leaf to the cluster's log. The requester travels
+//! From level 10 on, every applied change of this kind appends a leaf to the cluster's log. The requester travels
 //! in the same entry as the command, so no change can be committed without its record.
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{AUDIT_LEVEL, TenantId, limits};
+use crate::model::{TenantId, limits};
 use crate::state::{ClusterKey, ClusterRow, State};
 
 /// The actor of changes that the cluster makes itself.
@@ -83,7 +83,7 @@ impl State {
     }
 
     pub(crate) fn check_audit(&self, row: &AuditRow) -> Result<(), String> {
-        if self.meta.feature_level < AUDIT_LEVEL || row.records > self.meta.log.size() {
+        if self.old_rules().lacks_audit_records() || row.records > self.meta.log.size() {
             return Err(format!("the state counts {} audit records, which the log cannot have", row.records));
         }
         Ok(())

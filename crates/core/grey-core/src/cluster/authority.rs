@@ -6,7 +6,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
-use crate::model::{AUTHORITY_LEVEL, Answer, Rejection, limits};
+use crate::model::{Answer, Rejection, limits};
 use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, check_expiry};
 
 /// The current issuing key.
@@ -75,7 +75,7 @@ impl State {
     }
 
     pub(crate) fn check_authority(&self, row: &AuthorityRow) -> Result<(), String> {
-        if self.meta.feature_level < AUTHORITY_LEVEL {
+        if self.old_rules().lacks_authority() {
             return Err("the state says of the issuing key what came with a later feature level".to_owned());
         }
         let Some(current) = &row.current else { return Ok(()) };
@@ -121,9 +121,9 @@ impl Transaction<'_> {
     }
 
     /// Counts servers that leave or are blocked, because they know the current issuing key. The count starts with
-    /// `AUTHORITY_LEVEL`, which introduced its row.
+    /// level 4, which introduced its row.
     pub(crate) fn servers_left(&mut self, servers: usize) {
-        if servers == 0 || self.rows.meta.feature_level < AUTHORITY_LEVEL {
+        if servers == 0 || self.old_rules().lacks_authority() {
             return;
         }
         let mut row = self.authority_row();

@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::audit::{Audited, Description};
 use crate::content::Retained;
 use crate::model::{
-    Answer, CLUSTER, ConfirmTime, ConfirmedTime, MAX_CLOCK_SKEW_MS, RESILIENCE_LEVEL, Rejection, TaskId,
-    Uptime,
+    Answer, CLUSTER, ConfirmTime, ConfirmedTime, MAX_CLOCK_SKEW_MS, Rejection, TaskId, Uptime,
 };
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
@@ -47,7 +46,7 @@ impl State {
         self.date.get(&CLUSTER).map(|row| &row.time)
     }
 
-    /// The time that the next reading advances. `None` below [`RESILIENCE_LEVEL`].
+    /// The time that the next reading advances. `None` below level 36.
     pub fn confirmed_time(&self) -> Option<ConfirmedTime> {
         let of_last_release = || {
             let row = self.retention()?;
@@ -57,7 +56,7 @@ impl State {
                 .min()
         };
         let unread = || ConfirmedTime::unread(of_last_release().unwrap_or(self.meta.founded_at_ms));
-        (self.feature_level() >= RESILIENCE_LEVEL).then(|| self.read_time().cloned().unwrap_or_else(unread))
+        (!self.old_rules().lacks_confirmed_time()).then(|| self.read_time().cloned().unwrap_or_else(unread))
     }
 
     /// Whether a release was ever taken back.

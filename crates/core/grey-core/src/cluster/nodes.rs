@@ -141,20 +141,6 @@ impl Audited for CordonNode {
     }
 }
 
-/// Changes the address of a server.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetNodeAddress {
-    pub node: Digest,
-    /// Host and port.
-    pub address: String,
-}
-
-impl Audited for SetNodeAddress {
-    fn describe(&self, transaction: &Transaction<'_>) -> Description {
-        Description::new("node.address", transaction.node_name(&self.node)).with("address", &self.address)
-    }
-}
-
 /// Removes a node. Proofs of its results stay valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForgetNode {
@@ -390,16 +376,6 @@ impl Transaction<'_> {
         Ok(Answer::Identity)
     }
 
-    pub(crate) fn set_node_address(&mut self, body: SetNodeAddress) -> Result<Answer, Stop> {
-        check_address(&body.address)?;
-        let row = self.node_row(body.node)?;
-        if row.role != NodeRole::Server {
-            return refuse("address", "is only for servers", 0);
-        }
-        row.address = body.address;
-        Ok(Answer::Identity)
-    }
-
     pub(crate) fn forget_node(&mut self, body: ForgetNode) -> Result<Answer, Stop> {
         let row = self.node_row(body.node)?;
         if row.standing == NodeStanding::Admitted {
@@ -489,7 +465,7 @@ fn check_certificate(bytes: &[u8]) -> Result<(), Stop> {
     Ok(())
 }
 
-fn check_address(address: &str) -> Result<(), Stop> {
+pub(crate) fn check_address(address: &str) -> Result<(), Stop> {
     let port = address.rsplit_once(':').and_then(|(host, port)| {
         let port = port.parse::<u16>().ok()?;
         (!host.is_empty() && port > 0).then_some(port)

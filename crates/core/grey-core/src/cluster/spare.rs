@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, Rejection, SPARE_LEVEL};
+use crate::model::{Answer, Rejection};
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
 /// Makes a server a spare, or a spare a voter. A new voter can replace another server, which then becomes a spare.
@@ -43,7 +43,7 @@ impl State {
 
     pub(crate) fn check_spare(&self, node: &Digest) -> Result<(), String> {
         let is_server = self.node(node).is_some_and(|row| row.role == NodeRole::Server);
-        if is_server && self.meta.feature_level >= SPARE_LEVEL {
+        if is_server && !self.old_rules().lacks_spares() {
             return Ok(());
         }
         Err(format!("node {node} is a spare, and no server, or before that was in force"))

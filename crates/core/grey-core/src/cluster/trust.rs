@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node_rows::NodeStanding;
 use crate::audit::{Audited, Description};
-use crate::model::{APPRAISAL_LEVEL, Answer, AttemptId, Effect, Rejection, TaskId, Tier, WorkerId, limits};
+use crate::model::{Answer, AttemptId, Effect, Rejection, TaskId, Tier, WorkerId, limits};
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
 /// Replaces the trust policy. Nodes are appraised under it when they renew their certificates.
@@ -87,7 +87,7 @@ impl State {
     }
 
     /// The last verdict on a node's evidence. A node that was admitted below feature level
-    /// [`crate::APPRAISAL_LEVEL`] has none until it renews its certificate.
+    /// level 15 has none until it renews its certificate.
     pub fn appraisal_of(&self, node: &Digest) -> Option<&NodeAppraisal> {
         match self.cluster.get(&ClusterKey::Appraisal(*node))? {
             ClusterRow::Appraisal(row) => Some(row),
@@ -144,7 +144,7 @@ impl Transaction<'_> {
         };
         let (worker, fell) = (*worker, tier < row.tier);
         self.worker_mut(worker)?.tier = tier;
-        if !fell || self.rows.meta.feature_level < APPRAISAL_LEVEL {
+        if !fell || self.old_rules().lacks_appraisals() {
             return Ok(());
         }
         let live = self.rows.base.live.iter().filter(|(_, live)| live.phase.worker() == Some(worker));
@@ -160,7 +160,7 @@ impl Transaction<'_> {
 
     /// Whether a worker's tier is lower than a task requires. Only then its results are refused.
     pub(crate) fn lacks_tier(&self, worker: WorkerId, group: TaskId) -> Result<bool, Stop> {
-        if self.rows.meta.feature_level < APPRAISAL_LEVEL {
+        if self.old_rules().lacks_appraisals() {
             return Ok(false);
         }
         let spec = self.rows.specs.get(&group).ok_or(Stop::Bug("a group without its specification"))?;

@@ -6,10 +6,9 @@ use serde::{Deserialize, Serialize};
 use super::node_rows::{NodeRole, NodeRow, NodeStanding};
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, BILLING_LEVEL, DRAFT_LEVEL, ENTERING_LEVEL, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL,
-    Rejection, draft_of, limits, tagged_fields, tail,
+    Answer, NEWEST_FEATURE_LEVEL, OLDEST_FEATURE_LEVEL, OLDEST_SERVED_LEVEL, Rejection, draft_of, limits,
+    tagged_fields, tail,
 };
-use crate::quotas::SetQuotaCaps;
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 use crate::table::{KeyedTable, numbered_keys};
 
@@ -47,7 +46,7 @@ pub struct RaiseFeatureLevel {
 tagged_fields! {
     pub struct RaiseFields ends RaiseFeatureLevel.added {
         /// The draft of the level, if it has one.
-        draft: u32 = 1, since DRAFT_LEVEL;
+        draft: u32 = 1, since 35;
     }
 }
 
@@ -109,6 +108,16 @@ impl State {
     /// The feature level in force; 0 before the cluster is founded.
     pub fn feature_level(&self) -> u16 {
         self.meta().feature_level
+    }
+
+    /// Whether the cluster may do work. Below [`OLDEST_SERVED_LEVEL`] it only waits to be raised.
+    pub fn is_served(&self) -> bool {
+        self.feature_level() >= OLDEST_SERVED_LEVEL
+    }
+
+    /// The servers that receive entries, and have not reported that they understand a level.
+    pub fn servers_below(&self, level: u16) -> impl Iterator<Item = &NodeRow> {
+        self.servers_understand().filter(move |(_, understands)| *understands < level).map(|(row, _)| row)
     }
 
     /// The newest feature level that every server understands, from their reports. A cluster of a single process has
@@ -180,16 +189,7 @@ impl Transaction<'_> {
         if let Some(draft) = body.added.draft {
             self.rows.drafts.insert(LevelKey(body.level), draft);
         }
-        // A cluster that has had jobs may have tasks that rely on more than they reserve, so its operator decides.
-        if body.level == BILLING_LEVEL && self.rows.meta.jobs_submitted == 0 {
-            self.set_quota_caps(SetQuotaCaps { is_on: true })?;
-        }
-        if body.level == ENTERING_LEVEL {
-            self.mark_untracked_work();
-        }
-        if body.level == crate::model::TRUST_LEVEL {
-            self.move_verdicts_to_log()?;
-        }
+        self.migrate_to(body.level)?;
         if body.level == crate::model::SAFETY_LEVEL {
             self.note_earlier_names();
             self.turn_ownership_on();

@@ -9,8 +9,7 @@ use super::join_tokens::JoinTokenRow;
 use super::node_rows::{NodeRole, NodeStanding};
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, Rejection, TRUST_LEVEL, TenantId, Tier, certified_tier, check_labels, check_owner, limits,
-    tagged_fields, tail,
+    Answer, Rejection, TenantId, Tier, certified_tier, check_labels, check_owner, limits, tagged_fields, tail,
 };
 use crate::state::{ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, refuse};
 
@@ -29,11 +28,11 @@ pub struct WorkerTerms {
 tagged_fields! {
     pub struct TermsFields ends WorkerTerms.added {
         /// The party that controls the worker.
-        owner: String = 1, since TRUST_LEVEL;
+        owner: String = 1, since 36;
         /// The worker keeps none of its own labels.
-        exact_labels: () = 2, since TRUST_LEVEL;
+        exact_labels: () = 2, since 36;
         /// The worker is no instance of a template, so it stays in the cluster while it is lost.
-        lasting: () = 3, since TRUST_LEVEL;
+        lasting: () = 3, since 36;
     }
 }
 

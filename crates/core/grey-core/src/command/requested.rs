@@ -2,7 +2,6 @@
 
 use super::Command;
 use crate::audit::Requester;
-use crate::model::{AUDIT_LEVEL, LOSS_TIME_LEVEL};
 
 /// A command with its requester. The entry of a command without one has the older format.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +14,7 @@ pub struct Requested {
 impl Requested {
     /// The feature level of the requester. The command may have a higher one.
     pub fn feature_level(&self) -> u16 {
-        if self.command.is_audited() { AUDIT_LEVEL } else { LOSS_TIME_LEVEL }
+        if self.command.is_audited() { 10 } else { 22 }
     }
 }
 

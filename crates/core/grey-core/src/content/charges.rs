@@ -8,8 +8,8 @@ use super::discarded::DeletedFiles;
 use super::rows::{DeletedContent, Retained, RetentionRow, StorageExpiry, StoredBytes};
 use crate::audit::{Audited, Description};
 use crate::model::{
-    Answer, AttemptResult, BlobReference, INPUTS_LEVEL, JobId, MAINTENANCE_LEVEL, Rejection, STORAGE_LEVEL,
-    TRUST_LEVEL, TaskId, TaskRange, TenantId, limits, tagged_fields, tail,
+    Answer, AttemptResult, BlobReference, JobId, MAINTENANCE_LEVEL, Rejection, TaskId, TaskRange, TenantId,
+    limits, tagged_fields, tail,
 };
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
@@ -56,8 +56,8 @@ pub struct DeleteContent {
 tagged_fields! {
     pub struct DeleteFields ends DeleteContent.added {
         /// The job's inputs, which are a part of `stored`. Other jobs may name them, too.
-        inputs: Vec<BlobReference> = 1, since INPUTS_LEVEL;
-        files: Box<DeletedFiles> = 2, since TRUST_LEVEL;
+        inputs: Vec<BlobReference> = 1, since 35;
+        files: Box<DeletedFiles> = 2, since 36;
     }
 }
 
@@ -101,7 +101,7 @@ impl Transaction<'_> {
 
     /// Charges a live job and its tenant for more content.
     pub(crate) fn charge_storage(&mut self, job: JobId, tenant: TenantId, more: StoredBytes) {
-        if more.is_zero() || self.rows.meta.feature_level < STORAGE_LEVEL {
+        if more.is_zero() || self.old_rules().lacks_storage_charges() {
             return;
         }
         let of_job = self.rows.job_storage.get(&job).copied().unwrap_or_default();

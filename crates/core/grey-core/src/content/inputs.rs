@@ -11,10 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::{Retained, StoredBytes};
 use crate::model::{
-    Answer, BlobReference, Flow, INPUTS_LEVEL, Items, JobId, Rejection, TRUST_LEVEL, TaskId, TaskSpec,
-    TenantId, WorkerId, limits, tagged_fields, tail,
+    BlobReference, Flow, Items, JobId, TaskId, TaskSpec, TenantId, WorkerId, limits, tagged_fields, tail,
 };
-use crate::state::{State, Stop, Transaction};
+use crate::state::{State, Transaction};
 use crate::table::{RowIndex, RowKey};
 
 /// Smaller inputs get only half of the rows, so that a flood of them leaves rows for those whose charge matters.
@@ -33,7 +32,7 @@ pub(crate) type InputKey = (TenantId, Digest);
 pub(crate) struct InputRow {
     pub(super) size_bytes: u64,
     /// Wall clock of its last upload or renewal, or of the last end of a job that named it.
-    pub(super) used_ms: u64,
+    pub(crate) used_ms: u64,
     /// Live jobs and schedules that name it.
     live: u64,
     /// Ended jobs that name it, without deleted ones.
@@ -49,8 +48,8 @@ pub(crate) struct InputRow {
 tagged_fields! {
     pub struct InputFields ends InputRow.added {
         /// The tenant has uploaded it, so it counts without a job, too.
-        uploaded: () = 1, since TRUST_LEVEL;
-        payer: Payer = 2, since TRUST_LEVEL;
+        uploaded: () = 1, since 36;
+        payer: Payer = 2, since 36;
     }
 }
 
@@ -64,6 +63,11 @@ pub struct Payer {
 }
 
 impl InputRow {
+    /// The row of an upload that no job names yet.
+    pub(crate) fn uploaded(size_bytes: u64, used_ms: u64) -> InputRow {
+        InputRow { size_bytes, used_ms, ..InputRow::default() }
+    }
+
     pub(super) fn of_size(size_bytes: u64) -> InputRow {
         InputRow { size_bytes, ..InputRow::default() }
     }
@@ -72,7 +76,7 @@ impl InputRow {
         self.live > 0 || self.ended > 0
     }
 
-    /// Whether the tenant pays for the blob in any way. An upload before [`TRUST_LEVEL`] is free until a job names it.
+    /// Whether the tenant pays for the blob in any way. An upload before level 36 is free until a job names it.
     pub(super) fn is_paid(&self) -> bool {
         self.is_named() || self.added.uploaded.is_some() || self.added.payer.is_some()
     }
@@ -160,15 +164,6 @@ impl RowKey for InputKey {
         let (tenant, digest) = bytes.split_first_chunk::<4>()?;
         Some((TenantId::read(tenant)?, Digest(digest.try_into().ok()?)))
     }
-}
-
-/// Notes that a tenant has uploaded content, before [`TRUST_LEVEL`]. It is not charged until a job names it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordUpload {
-    pub tenant: TenantId,
-    pub blob: BlobReference,
-    /// Wall clock of the proposer, milliseconds since 1970.
-    pub wall_ms: u64,
 }
 
 /// The distinct inputs of a job.
@@ -271,7 +266,7 @@ impl State {
     }
 
     /// Whether a tenant can have a row for content of this size, after `added` others.
-    pub(super) fn has_row_for(&self, tenant: TenantId, size_bytes: u64, added: usize) -> bool {
+    pub(crate) fn has_row_for(&self, tenant: TenantId, size_bytes: u64, added: usize) -> bool {
         let part = if size_bytes < SMALL_BYTES { 2 } else { 1 };
         let own = self.input_sums(tenant).rows;
         own + added < limits::TENANT_INPUTS / part && self.inputs.len() + added < limits::INPUTS / part
@@ -279,21 +274,6 @@ impl State {
 }
 
 impl Transaction<'_> {
-    pub(crate) fn record_upload(&mut self, body: RecordUpload) -> Result<Answer, Stop> {
-        let RecordUpload { tenant, blob: BlobReference { digest, size_bytes }, wall_ms } = body;
-        if !self.rows.tenants.contains(&tenant) {
-            return Err(Rejection::UnknownTenant(tenant).into());
-        }
-        if let Some(row) = self.rows.inputs.get_mut(&(tenant, digest)) {
-            row.used_ms = row.used_ms.max(wall_ms);
-        } else if self.rows.base.has_row_for(tenant, size_bytes, 0) {
-            self.rows
-                .inputs
-                .insert((tenant, digest), InputRow { size_bytes, used_ms: wall_ms, ..InputRow::default() });
-        }
-        Ok(Answer::Done)
-    }
-
     /// Counts a new job as a user of its inputs; without one, a schedule. Returns the part that no row charges.
     pub(crate) fn hold_inputs(
         &mut self,
@@ -302,7 +282,7 @@ impl Transaction<'_> {
         inputs: &JobInputs,
     ) -> StoredBytes {
         let (mut rest, mut added) = (inputs.stored(), 0);
-        if self.rows.meta.feature_level < INPUTS_LEVEL {
+        if self.old_rules().lacks_input_rows() {
             return rest;
         }
         for blob in inputs.blobs() {

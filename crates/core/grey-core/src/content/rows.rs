@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::charges::{ReleaseStorage, SetRetention};
-use crate::model::{AttemptResult, JobId, Rejection, STORAGE_LEVEL, TaskId, TaskRange, TenantId, limits};
+use crate::model::{AttemptResult, JobId, Rejection, TaskId, TaskRange, TenantId, limits};
 use crate::state::{ClusterKey, ClusterRow, State};
 use crate::table::numbered_keys;
 
@@ -279,7 +279,7 @@ pub struct DeletedContent {
 }
 
 impl State {
-    /// The cluster's retention times. Unset before [`STORAGE_LEVEL`] is in force, and until a server has set them.
+    /// The cluster's retention times. Unset before level 13 is in force, and until a server has set them.
     pub fn retention(&self) -> Option<&RetentionRow> {
         match self.cluster.get(&ClusterKey::Retention) {
             Some(ClusterRow::Retention(row)) => Some(row),
@@ -364,7 +364,7 @@ impl State {
             *sum = sum.plus(stored);
         }
         let has_rows = !self.stored.is_empty() || !self.deleted.is_empty() || self.retention().is_some();
-        if has_rows && self.meta.feature_level < STORAGE_LEVEL {
+        if has_rows && self.old_rules().lacks_storage_charges() {
             return Err("the state has stored content, which came with a later feature level".to_owned());
         }
         for (tenant, stored) in &self.stored {

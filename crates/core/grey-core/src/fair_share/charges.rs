@@ -4,12 +4,12 @@ use super::pool::{PoolServices, pools_of};
 use super::pool_floor::Placed;
 use super::service::{JobService, SetServiceHalfLife, TenantService, expected_us};
 use crate::jobs::{LiveTask, Ran};
-use crate::model::{Answer, JobId, Rejection, SERVICE_LEVEL, TaskSpec, TenantId, WorkerId, limits};
+use crate::model::{Answer, JobId, Rejection, TaskSpec, TenantId, WorkerId, limits};
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
 impl Transaction<'_> {
     fn counts_service(&self) -> bool {
-        self.rows.meta.feature_level >= SERVICE_LEVEL
+        !self.old_rules().lacks_service()
     }
 
     /// The run time of an attempt that the cluster takes from its tenant, with its worker or without. Otherwise a tenant

@@ -14,9 +14,7 @@ use grey_proof::DigestBuilder;
 use serde::{Deserialize, Serialize};
 
 use super::service::{TenantService, service};
-use crate::model::{
-    Constraints, DEVICE_MILLI, Devices, POOL_LEVEL, Resources, TaskSpec, TenantId, Tier, limits,
-};
+use crate::model::{Constraints, DEVICE_MILLI, Devices, Resources, TaskSpec, TenantId, Tier, limits};
 use crate::state::State;
 
 /// Pools that a task counts in at most.
@@ -194,7 +192,7 @@ impl PoolFloors {
 impl State {
     /// Whether service in pools orders tenants.
     pub(crate) fn counts_pools(&self) -> bool {
-        self.meta.feature_level >= POOL_LEVEL
+        !self.old_rules().lacks_pools()
     }
 
     /// Like [`State::service_so_far`], in a pool.

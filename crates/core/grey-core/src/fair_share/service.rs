@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pool::Pool;
 use crate::audit::{Audited, Description};
-use crate::model::{JobId, Resources, SERVICE_LEVEL, TenantId, limits};
+use crate::model::{JobId, Resources, TenantId, limits};
 use crate::state::{ClusterKey, ClusterRow, State, Transaction};
 
 /// The expected run time of a job's tasks until one has ended, in microseconds.
@@ -200,7 +200,7 @@ impl State {
 
     pub(crate) fn check_half_life(&self, half_life_ms: u64) -> Result<(), String> {
         let in_bounds = (limits::MIN_HALF_LIFE_MS..=limits::HALF_LIFE_MS).contains(&half_life_ms);
-        if in_bounds && self.meta.feature_level >= SERVICE_LEVEL {
+        if in_bounds && !self.old_rules().lacks_service() {
             return Ok(());
         }
         Err(format!("service has a half-life of {half_life_ms} ms, which is out of bounds or not in force"))
@@ -230,7 +230,7 @@ impl State {
         }
         for (id, service) in &self.tenant_services {
             let of_jobs = charged.remove(id).unwrap_or(0);
-            let is_known = self.tenants.contains_key(id) && self.meta.feature_level >= SERVICE_LEVEL;
+            let is_known = self.tenants.contains_key(id) && !self.old_rules().lacks_service();
             if !is_known || service.charged != of_jobs {
                 return Err(format!(
                     "tenant {id} is charged {} for service, its jobs {of_jobs}",

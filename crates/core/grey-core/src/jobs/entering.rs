@@ -2,7 +2,7 @@
 //! checkpoint to the next attempt, and keeps it for workers that are too old to sign it.
 
 use super::saved_state::owner_of_state;
-use crate::model::{AttemptId, AttemptResult, ENTERING_LEVEL, Entered, TaskId};
+use crate::model::{AttemptId, AttemptResult, Entered, TaskId};
 use crate::state::{State, Stop, Transaction, refuse};
 
 impl State {
@@ -28,7 +28,7 @@ impl State {
 impl Transaction<'_> {
     /// Marks an attempt that is about to be entered, or refuses that.
     pub(crate) fn enter(&mut self, AttemptId { task, epoch }: AttemptId) -> Result<(), Stop> {
-        if self.rows.meta.feature_level < ENTERING_LEVEL {
+        if self.old_rules().ignores_entering() {
             return Ok(());
         }
         if let Some(by) = self.rows.base.entering_forbidden_by(task) {
@@ -70,7 +70,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Marks the work that began before [`ENTERING_LEVEL`], and that a later assignment can build on.
+    /// Marks the work that began before level 36, and that a later assignment can build on.
     pub(crate) fn mark_untracked_work(&mut self) {
         let state = self.rows.base;
         for (task, live) in state.live.iter() {

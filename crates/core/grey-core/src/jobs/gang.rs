@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::rows::{LiveTask, Phase};
 use super::transitions::{End, PENDING, Setback, held_count};
 use crate::model::{
-    ADDRESS_LABEL, GangEnd, InterruptionCause, Outcome, Rendezvous, SITE_LEVEL, TaskId, TaskRange, WorkerId,
-    label_value,
+    ADDRESS_LABEL, GangEnd, InterruptionCause, Outcome, Rendezvous, TaskId, TaskRange, WorkerId, label_value,
 };
 use crate::state::{State, Stop, Transaction};
 
@@ -103,7 +102,7 @@ impl Transaction<'_> {
         group: TaskId,
         workers: impl Iterator<Item = WorkerId> + Clone,
     ) {
-        if self.rows.meta.feature_level >= SITE_LEVEL {
+        if !self.old_rules().lacks_worker_names() {
             let names = workers
                 .clone()
                 .filter_map(|worker| Some(self.rows.workers.get(&worker)?.name.clone()))

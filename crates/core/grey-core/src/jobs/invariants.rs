@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::rows::Phase;
-use crate::model::{Counts, JobId, Resources, SHARING_LEVEL, TaskId, TenantId, WorkerId};
+use crate::model::{Counts, JobId, Resources, TaskId, TenantId, WorkerId};
 use crate::state::State;
 
 /// Sums over the rows of tasks, which the rows of jobs, workers and tenants must match.
@@ -34,8 +34,7 @@ impl State {
             if !group.tasks.contains(*task) || group.pending.contains(*task) {
                 return Err(format!("{task} is both live and waiting, or in a foreign group"));
             }
-            if live.epoch.0 == 0 && (live.phase.worker().is_some() || self.meta.feature_level < SHARING_LEVEL)
-            {
+            if live.epoch.0 == 0 && (live.phase.worker().is_some() || self.old_rules().lacks_sharing()) {
                 return Err(format!("{task} lives without ever having been assigned"));
             }
             let (counts, stopping) = sums.jobs.entry(group.job).or_default();

@@ -1,7 +1,7 @@
 //! The result cache. The leader looks tasks up in an index on its disk, and proposes its findings. A hit ends its task
 //! with a copy of the earlier attempt's record, so it outlives the job that computed the result.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::content::Retained;
 use crate::model::{
-    Ability, Answer, Architecture, AttemptPointer, AttemptResult, CacheKeys, CertifiedTier, Circumstances,
-    Effect, Entered, Epoch, Event, EventKind, Finished, HistoryRecord, JobId, ListedManifests, Origin,
-    RESILIENCE_LEVEL, Rejection, ReportFields, ReportRecord, ReportedRun, Reused, RunContext, Selection,
-    SignedRoot, StatementVersion, TaskId, TaskRange, TaskSecrets, TaskSpec, TenantId, Tier, Usage, Verdict,
-    certified_tier, limits, tagged_fields, tail,
+    Answer, AttemptPointer, AttemptResult, CacheKeys, CertifiedTier, Circumstances, Effect, Entered, Epoch,
+    Event, EventKind, Finished, HistoryRecord, JobId, ListedManifests, Origin, Rejection, ReportFields,
+    ReportRecord, ReportedRun, Reused, RunContext, Selection, SignedRoot, StatementVersion, TaskId,
+    TaskRange, TaskSecrets, TaskSpec, TenantId, Tier, Usage, Verdict, certified_tier, limits, tagged_fields,
+    tail,
 };
 use crate::state::{State, Stop, Transaction};
 
@@ -34,7 +34,7 @@ pub struct ResolveTasks {
 tagged_fields! {
     pub struct ResolveFields ends ResolveTasks.added {
         /// The [`CertifiedTier`] of each certificate of the hits, which may have moved to history.
-        tiers: BTreeMap<Digest, String> = 1, since RESILIENCE_LEVEL;
+        tiers: BTreeMap<Digest, String> = 1, since 36;
     }
 }
 
@@ -122,28 +122,15 @@ impl Hit {
 }
 
 impl State {
-    /// The digests that release 0.3.0 may have had in place of [`State::selection_digest`].
-    pub fn released_selection_digests(&self, tenant: TenantId, spec: &TaskSpec) -> Vec<Digest> {
-        let [x86, arm] =
-            ["x86_64", "aarch64"].map(|name| Ability::Architecture(Architecture::named(name)).number());
-        [[x86].into(), [arm].into(), [x86, arm].into()]
-            .map(|present| self.selection(tenant, spec, present))
-            .to_vec()
-    }
-
     /// The digest of all that selects a task's result beside its manifest. Its constraints say where it may run, so the
     /// workers that are present do not count.
     pub fn selection_digest(&self, tenant: TenantId, spec: &TaskSpec) -> Digest {
-        self.selection(tenant, spec, BTreeSet::new())
-    }
-
-    fn selection(&self, tenant: TenantId, spec: &TaskSpec, architectures: BTreeSet<u16>) -> Digest {
         let names = spec.work().secrets.into_iter().flat_map(TaskSecrets::names);
         // A secret that is deleted and set again begins with version 1.
         let version =
             |name: &String| self.secret(tenant, name).map(|secret| (secret.version, secret.changed_wall_ms));
         let secrets = names.map(version).collect();
-        Selection::of(spec).digest(&Circumstances { tenant, architectures, secrets })
+        Selection::of(spec).digest(&Circumstances { tenant, secrets })
     }
 
     /// The contradicted tasks of which the state does not know whether they were cache hits.

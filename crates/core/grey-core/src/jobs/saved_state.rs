@@ -6,9 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::{LiveTask, Phase};
 use crate::content::StoredBytes;
-use crate::model::{
-    Answer, AttemptId, DirectoryReference, Effect, JobId, RESILIENCE_LEVEL, TaskId, TaskSpec, WorkerId,
-};
+use crate::model::{Answer, AttemptId, DirectoryReference, Effect, JobId, TaskId, TaskSpec, WorkerId};
 use crate::state::{State, Stop, Transaction};
 use crate::table::Table;
 
@@ -100,7 +98,7 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn note_dropped_checkpoint(&mut self, worker: WorkerId, task: TaskId, group: TaskId) {
-        if self.rows.meta.feature_level >= RESILIENCE_LEVEL
+        if !self.old_rules().forgets_dropped_checkpoints()
             && self.rows.specs.get(&group).is_some_and(|spec| spec.options.resume.is_some())
             && let Some(row) = self.rows.workers.get(&worker)
         {

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::rows::Job;
 use super::submission::{FlowSubmission, GroupSubmission, Source};
 use crate::model::{
-    Broken, Effect, Event, EventKind, Flow, JobId, OutputsOf, PIPELINE_LEVEL, Stage, StageLinks, TaskId,
-    TaskRange, tagged_fields, tail,
+    Broken, Effect, Event, EventKind, Flow, JobId, OutputsOf, Stage, StageLinks, TaskId, TaskRange,
+    tagged_fields, tail,
 };
 use crate::state::{State, Stop, Transaction};
 
@@ -32,7 +32,7 @@ pub struct StageProgress {
 tagged_fields! {
     pub struct ProgressFields ends StageProgress.added {
         /// Tasks that have failed or were cancelled.
-        unsuccessful: u64 = 1, since PIPELINE_LEVEL;
+        unsuccessful: u64 = 1, since 35;
     }
 }
 
@@ -143,7 +143,7 @@ impl Transaction<'_> {
         let Some(stage) = self.stage_of(job, tasks.first) else { return Ok(()) };
         self.note_ended_items(job, tasks, succeeded);
         let (amount, counts_failures) =
-            (u64::from(tasks.count), self.rows.meta.feature_level >= PIPELINE_LEVEL);
+            (u64::from(tasks.count), !self.old_rules().counts_no_stage_failures());
         let progress = self.progress_mut(&stage)?;
         if succeeded {
             progress.unfinished = progress

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::content::JobInputs;
 use crate::model::{
-    InputRole, Items, ListedOptions, OLDEST_FEATURE_LEVEL, PIPELINE_LEVEL, RESOURCE_QUOTA_LEVEL, Rejection,
-    StageLinks, TaskId, TaskRange, TaskSpec, TenantId, limits, refuse,
+    InputRole, Items, ListedOptions, OLDEST_FEATURE_LEVEL, Rejection, StageLinks, TaskId, TaskRange,
+    TaskSpec, TenantId, limits, refuse,
 };
 
 /// A key that lets a client repeat a submission without creating a second job.
@@ -62,19 +62,19 @@ impl Submit {
 
     pub(crate) fn feature_level(&self) -> u16 {
         let levels = self.groups.iter().map(|group| group.spec.feature_level());
-        let least = if self.within_quota { RESOURCE_QUOTA_LEVEL } else { OLDEST_FEATURE_LEVEL };
+        let least = if self.within_quota { 12 } else { OLDEST_FEATURE_LEVEL };
         let is_new = |stage: &StageSubmission| {
             let mut sources = stage.inputs.iter().flat_map(|input| &input.sources);
             matches!(stage.items, Some(Items::Outputs(_)))
                 || sources.any(|source| matches!(source, Source::Part { .. }))
         };
-        let least = if self.flow.stages.iter().any(is_new) { PIPELINE_LEVEL } else { least };
+        let least = if self.flow.stages.iter().any(is_new) { 35 } else { least };
         // Earlier levels reserve a row for each verified task, so they need to know their number.
         let grows =
             self.flow.stages.iter().flat_map(|stage| (0..stage.groups).map(|_| stage.spare_ids() > 0));
         let verifies_unknown =
             grows.zip(&self.groups).any(|(grows, group)| grows && group.spec.options.reexecutions.is_some());
-        let least = if verifies_unknown { crate::model::TRUST_LEVEL } else { least };
+        let least = if verifies_unknown { 36 } else { least };
         levels.fold(least, u16::max)
     }
 

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::cancel::Target;
 use super::rows::{Phase, RunClock};
 use crate::model::{
-    Answer, AttemptId, ENTERING_LEVEL, Effect, Rejection, TaskId, TaskRange, TaskSpec, TenantId, WorkerId,
-    check_amount, limits,
+    Answer, AttemptId, Effect, Rejection, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, check_amount,
+    limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -91,7 +91,7 @@ impl Transaction<'_> {
     /// choice, and a second change would hide that.
     fn note_retimed(&mut self, first: TaskId) {
         let spec = self.rows.specs.get(&first);
-        if self.rows.meta.feature_level >= ENTERING_LEVEL
+        if !self.old_rules().ignores_entering()
             && spec.is_some_and(|spec| spec.options.warning.is_some() && spec.options.cache.is_some())
             && let Some(spec) = self.rows.specs.get_mut(&first)
         {

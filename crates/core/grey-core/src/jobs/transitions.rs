@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::rows::{Group, Job, LiveTask, Phase};
 use crate::content::JobInputs;
 use crate::model::{
-    AttemptId, Counts, Effect, Event, EventKind, FlowRecord, HistoryRecord, INPUTS_LEVEL, JobId, JobRecord,
-    LostAttempt, Outcome, Retries, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits,
+    AttemptId, Counts, Effect, Event, EventKind, FlowRecord, HistoryRecord, JobId, JobRecord, LostAttempt,
+    Outcome, Retries, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -343,7 +343,7 @@ impl Transaction<'_> {
         let stored = self.rows.job_storage.get(&job).map(|stored| (stored.logs, stored.results));
         if let Some(((_, first), stored)) = groups.first_mut().zip(stored)
             && stored != (0, 0)
-            && self.rows.meta.feature_level >= INPUTS_LEVEL
+            && !self.old_rules().lacks_input_rows()
         {
             first.options.output_bytes = Some(stored);
         }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::entering::{Entered, Influences};
 use super::ids::{Epoch, TaskRange};
-use super::level::{ENTERING_LEVEL, NOTES_LEVEL, SHELL_LEVEL, SITE_LEVEL, WATCH_LEVEL};
+use super::level::{NOTES_LEVEL, SHELL_LEVEL};
 use super::note::{Note, NoteKind};
 use super::tagged::tagged_fields;
 use super::tagged::tail::Tail;
@@ -197,13 +197,13 @@ pub struct AttemptResult {
 tagged_fields! {
     pub struct ResultFields ends AttemptResult.added {
         /// The architecture of its worker, if its task has a [`ReadCheck`](crate::ReadCheck).
-        architecture: Architecture = 1, since WATCH_LEVEL;
+        architecture: Architecture = 1, since 36;
         /// Its reads, unless that check is off.
-        reads: Box<Reads> = 2, since WATCH_LEVEL;
+        reads: Box<Reads> = 2, since 36;
         /// Set if its assignment had the option `entered`.
-        influences: Influences = 3, since ENTERING_LEVEL;
+        influences: Influences = 3, since 36;
         /// The option `run_as` of its task, which its statement names.
-        run_as: Box<RunAs> = 4, since SITE_LEVEL;
+        run_as: Box<RunAs> = 4, since 36;
         /// The facts in its message. Without this field, the message is empty, or its worker could not send notes.
         notes: Vec<Note> = 5, since NOTES_LEVEL;
         /// The list of its changes, in an encoding of workers, if its task has the option `list_changes`.

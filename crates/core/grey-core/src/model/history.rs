@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::attempt::{Finished, ListedManifests};
 use super::ids::{AttemptId, Epoch, JobId, TaskId, TaskRange, TenantId};
 use super::interruption::Interrupted;
-use super::level::{BILLING_LEVEL, ENTERING_LEVEL, PIPELINE_LEVEL, SHARING_LEVEL};
 use super::series::Series;
 use super::statement::StatementVersion;
 use super::tagged::tagged_fields;
@@ -127,18 +126,18 @@ pub struct ReportRecord {
 tagged_fields! {
     pub struct ReportFields ends ReportRecord.added {
         /// The refused leaves whose tasks were cancelled, ascending. Their tenants pay for them.
-        cancelled: Vec<u32> = 1, since BILLING_LEVEL;
+        cancelled: Vec<u32> = 1, since 35;
         /// The manifests of the runs. [`ReportRecord::with_manifests`] restores them after decoding.
-        manifests: ListedManifests = 2, since PIPELINE_LEVEL;
+        manifests: ListedManifests = 2, since 35;
         /// Makes the record one of cache hits: a copy of a report with only the attempts whose results they took.
-        reused: Reused = 3, since PIPELINE_LEVEL;
+        reused: Reused = 3, since 35;
         /// The leaves whose attempts an interruption has ended, ascending.
-        interrupted: Vec<(u32, Interrupted)> = 4, since SHARING_LEVEL;
+        interrupted: Vec<(u32, Interrupted)> = 4, since 35;
         /// The leaves whose attempts began with a checkpoint, ascending, each with the digest of that checkpoint.
-        resumed: Vec<(u32, Digest)> = 5, since SHARING_LEVEL;
+        resumed: Vec<(u32, Digest)> = 5, since 35;
         /// The leaves whose attempts were entered, ascending, also if their worker is too old to sign that. Each says
         /// whether its task has asked for the cache.
-        entered: Vec<(u32, bool)> = 6, since ENTERING_LEVEL;
+        entered: Vec<(u32, bool)> = 6, since 36;
     }
 }
 

@@ -18,7 +18,7 @@ use super::ids::TaskId;
 pub enum StatementVersion {
     #[default]
     V1,
-    /// Since [`crate::STATEMENT_V2_LEVEL`]. The statement of an attempt with a manifest has version 3, whose leaves are
+    /// Since level 16. The statement of an attempt with a manifest has version 3, whose leaves are
     /// of the same form.
     V2,
 }

@@ -37,7 +37,6 @@ pub use demand::{Demand, Shape, demand, machines_for};
 pub use forecast::expected_wait_us;
 pub use preemption::preempt;
 pub use replay::{Replay, ReplayedJob, TraceJob, replay};
-pub(crate) use room::{Room, Run};
 /// Version of the newest rule. A plan names the version of its rule.
 pub use service_share::VERSION as PLAN_VERSION;
 pub use service_share::reserved_service;
@@ -66,9 +65,5 @@ impl State {
 
 /// Places waiting tasks, at most `budget` of them. An empty plan means that no task can be placed.
 pub fn plan(state: &State, budget: u32) -> Plan {
-    if state.old_rules().shares_held_resources() {
-        state.old_plan(budget)
-    } else {
-        service_share::plan(state, budget)
-    }
+    service_share::plan(state, budget)
 }

@@ -47,5 +47,5 @@ pub fn steal(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<AttemptId>> {
     if !asked.is_empty() {
         return asked;
     }
-    if state.old_rules().shares_held_resources() { state.old_steal(budget) } else { to_revoke(state, budget) }
+    to_revoke(state, budget)
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, Gcra, QUOTA_LEVEL, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, TenantId, limits};
+use crate::model::{Answer, Gcra, RateLimit, Rejection, TenantId, limits};
 use crate::state::{State, Stop, Transaction};
 
 /// The limits of a tenant, below those that apply to all tenants. Applying a submission checks them, so they hold at
@@ -103,9 +103,9 @@ impl State {
     pub(crate) fn check_queue_quotas(&self) -> Result<(), String> {
         for (id, row) in &self.quotas {
             // A tenant without its own rate has a row once the cluster has a default one.
-            let says_more = row.quota != Quota::default() || self.meta.feature_level >= RESOURCE_QUOTA_LEVEL;
+            let says_more = row.quota != Quota::default() || !self.old_rules().lacks_resource_quotas();
             let known = self.tenants.contains_key(id) && says_more;
-            if !known || self.meta.feature_level < QUOTA_LEVEL {
+            if !known || self.old_rules().lacks_quotas() {
                 return Err(format!(
                     "the quota of tenant {id} is of no tenant, or says nothing, or is not in force"
                 ));

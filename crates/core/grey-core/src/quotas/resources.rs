@@ -8,10 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
-use crate::model::{
-    Answer, DEVICE_MILLI, ExecutorKind, RESOURCE_QUOTA_LEVEL, RateLimit, Rejection, SHARING_LEVEL,
-    STORAGE_LEVEL, TaskSpec, TenantId, limits,
-};
+use crate::model::{Answer, DEVICE_MILLI, ExecutorKind, RateLimit, Rejection, TaskSpec, TenantId, limits};
 use crate::state::{State, Stop, Transaction};
 
 /// The key of the row with the cluster's default. Tenants are numbered from 1.
@@ -121,9 +118,9 @@ impl QuotaResource {
     /// The feature level that must be in force for the limit.
     pub fn feature_level(&self) -> u16 {
         match self {
-            QuotaResource::Storage => STORAGE_LEVEL,
-            _ if self.is_of_non_preemptible() => SHARING_LEVEL,
-            _ => RESOURCE_QUOTA_LEVEL,
+            QuotaResource::Storage => 13,
+            _ if self.is_of_non_preemptible() => 35,
+            _ => 12,
         }
     }
 
@@ -257,7 +254,7 @@ impl ResourceQuota {
 
 impl SetResourceQuota {
     pub fn feature_level(&self) -> u16 {
-        self.limits.keys().map(QuotaResource::feature_level).fold(RESOURCE_QUOTA_LEVEL, u16::max)
+        self.limits.keys().map(QuotaResource::feature_level).fold(12, u16::max)
     }
 
     /// Checks the new values, apart from their number together with others.

@@ -13,8 +13,7 @@ use crate::command::level_of_entry;
 use crate::content::StoredBytes;
 use crate::jobs::{Submit, validate};
 use crate::model::{
-    AUTOMATION_LEVEL, AfterJob, Answer, JobId, Rejection, RunAs, SAFETY_LEVEL, SITE_LEVEL, TenantId, limits,
-    tagged_fields, tail,
+    AfterJob, Answer, JobId, Rejection, RunAs, SAFETY_LEVEL, TenantId, limits, tagged_fields, tail,
 };
 use crate::state::{Stop, Transaction, refuse, too_many};
 
@@ -43,7 +42,7 @@ impl Audited for SetSchedule {
 impl SetSchedule {
     /// Every server must be able to decode the job.
     pub(crate) fn feature_level(&self) -> u16 {
-        level_of_entry(&self.definition.job).unwrap_or(0).max(AUTOMATION_LEVEL)
+        level_of_entry(&self.definition.job).unwrap_or(0).max(19)
     }
 }
 
@@ -108,7 +107,7 @@ pub struct StartScheduledRun {
 tagged_fields! {
     pub struct RunFields ends StartScheduledRun.added {
         /// The Unix user of the person who demands the run. A due run has that of the schedule's author.
-        run_as: RunAs = 1, since SITE_LEVEL;
+        run_as: RunAs = 1, since 36;
         /// The person who demands the run, and then owns its job.
         person: Box<Digest> = 2, since SAFETY_LEVEL;
         /// The person is no operator, and must not own a job with the rights of its worker.

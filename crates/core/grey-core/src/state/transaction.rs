@@ -7,9 +7,7 @@ use grey_proof::utc;
 use super::{Overlay, State};
 use crate::command::{Command, Entry, EntryError};
 use crate::fair_share::{Charges, PlacedPools, Released};
-use crate::model::{
-    Answer, Applied, Effect, JobId, LOSS_TIME_LEVEL, OLDEST_FEATURE_LEVEL, Rejection, TaskRange,
-};
+use crate::model::{Answer, Applied, Effect, JobId, OLDEST_FEATURE_LEVEL, Rejection, TaskRange};
 use crate::quotas::HeldAmounts;
 
 /// The reason why applying a command stopped.
@@ -131,7 +129,7 @@ impl<'a> Transaction<'a> {
             return Err(Rejection::FeatureLevel { needed, in_force }.into());
         }
         if let Some(requester) = &requester
-            && in_force >= LOSS_TIME_LEVEL
+            && !self.old_rules().ignores_loss_time()
             && utc(requester.wall_ms).is_some()
         {
             self.rows.meta.wall_ms = self.rows.meta.wall_ms.max(requester.wall_ms);

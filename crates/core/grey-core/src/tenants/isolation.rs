@@ -4,7 +4,7 @@ use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, FULL_ISOLATION_LEVEL, Rejection, SandboxLevel, TASK_LIMITS_LEVEL, TenantId};
+use crate::model::{Answer, Rejection, SandboxLevel, TenantId};
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
 /// Sets the least isolation of a tenant's tasks, or of all tasks. It applies to jobs that are submitted afterwards.
@@ -28,7 +28,7 @@ impl Audited for SetIsolation {
 
 impl SetIsolation {
     pub(crate) fn feature_level(&self) -> u16 {
-        if self.least >= Some(SandboxLevel::Full) { FULL_ISOLATION_LEVEL } else { TASK_LIMITS_LEVEL }
+        if self.least >= Some(SandboxLevel::Full) { 17 } else { 11 }
     }
 }
 
@@ -62,7 +62,7 @@ impl State {
     }
 
     pub(crate) fn check_isolation(&self) -> Result<(), String> {
-        if self.meta.feature_level < TASK_LIMITS_LEVEL {
+        if self.old_rules().lacks_isolation_settings() {
             return Err("the state has a least isolation, which came with a later feature level".to_owned());
         }
         Ok(())

@@ -5,9 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::isolation::setting_digest;
 use crate::audit::{Audited, Description};
 use crate::jobs::Submit;
-use crate::model::{
-    Answer, ExecutorKind, NETWORK_LEVEL, Rejection, SandboxLevel, TaskNetwork, TaskSpec, TenantId,
-};
+use crate::model::{Answer, ExecutorKind, Rejection, SandboxLevel, TaskNetwork, TaskSpec, TenantId};
 use crate::state::{ClusterKey, ClusterRow, State, Stop, Transaction};
 
 /// Sets the widest network of a tenant's tasks, or of the tasks of all tenants without a setting. It applies to jobs
@@ -118,7 +116,7 @@ impl State {
     }
 
     pub(crate) fn check_network_setting(&self) -> Result<(), String> {
-        if self.meta.feature_level < NETWORK_LEVEL {
+        if self.old_rules().lacks_network_rules() {
             return Err("the state has a widest network, which came with a later feature level".to_owned());
         }
         Ok(())

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::people::Uid;
 use crate::audit::{Audited, Description};
-use crate::model::{Answer, Rejection, TRUST_LEVEL, TaskSpec, TenantId, UnixUser, limits};
+use crate::model::{Answer, Rejection, TaskSpec, TenantId, UnixUser, limits};
 use crate::state::{State, Stop, Transaction, refuse};
 
 /// The choices of operators for a tenant.
@@ -37,7 +37,7 @@ impl Audited for SetTenantUser {
 }
 
 impl State {
-    /// The user of a tenant's tasks. `None` while each attempt has its own, as before [`TRUST_LEVEL`].
+    /// The user of a tenant's tasks. `None` while each attempt has its own, as before level 36.
     pub fn user_of(&self, tenant: TenantId) -> Option<UnixUser> {
         self.chosen_user(tenant).or_else(|| self.automatic_id(tenant).map(UnixUser::with_own_group))
     }
@@ -61,7 +61,7 @@ impl State {
     }
 
     fn automatic_id(&self, tenant: TenantId) -> Option<u32> {
-        let row = self.tenants.get(&tenant).filter(|_| self.feature_level() >= TRUST_LEVEL)?;
+        let row = self.tenants.get(&tenant).filter(|_| !self.old_rules().lacks_tenant_users())?;
         Some(UnixUser::automatic_id(&self.meta.cluster.unwrap_or_default(), tenant, &row.name))
     }
 }

@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::persons::TokenPerson;
 use crate::audit::{Audited, Description};
 use crate::model::{
-    AUDIT_LEVEL, Answer, OLDEST_FEATURE_LEVEL, Rejection, SAFETY_LEVEL, TRUST_LEVEL, TenantId, limits,
-    tagged_fields, tail,
+    Answer, OLDEST_FEATURE_LEVEL, Rejection, SAFETY_LEVEL, TenantId, limits, tagged_fields, tail,
 };
 use crate::state::{
     ClusterKey, ClusterRow, FIRST, LAST, State, Stop, Transaction, check_expiry, check_name, refuse, too_many,
@@ -26,9 +25,9 @@ pub enum TokenRole {
     Operator,
     /// Reads everything and changes nothing.
     Auditor,
-    /// Reads audit records and nothing else. It needs [`crate::AUDIT_LEVEL`].
+    /// Reads audit records and nothing else. It needs level 10.
     AuditReader,
-    /// A viewer who also looks tasks up in the cache, and reads blobs. It needs [`crate::TRUST_LEVEL`].
+    /// A viewer who also looks tasks up in the cache, and reads blobs. It needs level 36.
     CacheReader,
 }
 
@@ -113,8 +112,8 @@ impl CreateToken {
 
     pub(crate) fn feature_level(&self) -> u16 {
         match self.token.role {
-            TokenRole::AuditReader => AUDIT_LEVEL,
-            TokenRole::CacheReader => TRUST_LEVEL,
+            TokenRole::AuditReader => 10,
+            TokenRole::CacheReader => 36,
             _ => OLDEST_FEATURE_LEVEL,
         }
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::api_tokens::{CreateToken, TokenRow};
 use crate::audit::{Audited, Description, audit_text};
-use crate::model::{Answer, Rejection, SITE_LEVEL, limits, tagged_fields, tail};
+use crate::model::{Answer, Rejection, limits, tagged_fields, tail};
 use crate::state::{ClusterKey, ClusterRow, Stop, Transaction};
 
 /// Creates a token for an authenticated identity.
@@ -25,7 +25,7 @@ pub struct CreateLoginToken {
 tagged_fields! {
     pub struct LoginFields ends CreateLoginToken.added {
         /// The name of the [`Person`](crate::Person).
-        login: String = 1, since SITE_LEVEL;
+        login: String = 1, since 36;
     }
 }
 

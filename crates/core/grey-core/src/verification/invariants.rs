@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::marks::{DEFERRED, Mark};
 use super::rows::{VerdictCounts, VerifiedJob};
-use crate::model::{JobId, TenantId, VERIFICATION_LEVEL, limits};
+use crate::model::{JobId, TenantId, limits};
 use crate::state::State;
 
 /// The rows of 1 job's verifications.
@@ -60,7 +60,7 @@ impl State {
         if !self.verified_tasks.iter().eq(&counted) || !self.verified_job_counts.iter().eq(&jobs) {
             return Err(format!("the tenants do not count {counted:?} verified tasks in {jobs:?} jobs"));
         }
-        if !counted.is_empty() && self.meta.feature_level < VERIFICATION_LEVEL {
+        if !counted.is_empty() && self.old_rules().lacks_verification() {
             return Err("the state has verifications, which came with a later feature level".to_owned());
         }
         Ok(())

@@ -96,7 +96,7 @@ impl State {
     /// The contradicted tasks of a range, ascending. It costs nothing for each of the others.
     pub fn contradicted_among(&self, tasks: TaskRange) -> impl Iterator<Item = TaskId> {
         // Earlier levels have no marks, and keep their verdicts in rows.
-        let is_in_rows = self.feature_level() < crate::model::TRUST_LEVEL;
+        let is_in_rows = self.old_rules().keeps_verdicts_in_rows();
         let rows = self.verifications.range(tasks.first..tasks.end()).take_while(move |_| is_in_rows);
         let rows = rows.filter(|(_, row)| row.verdict == Some(Verdict::NotReproducible));
         self.marked(tasks, &[Mark::Contradicted]).chain(rows.map(|(task, _)| *task))

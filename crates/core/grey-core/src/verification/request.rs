@@ -7,8 +7,8 @@ use super::rows::{RequestedVerification, ResultFacts, Verification};
 use crate::content::Retained;
 use crate::jobs::GroupSubmission;
 use crate::model::{
-    Answer, AttemptId, AttemptResult, ComparedResult, JobId, Outcome, Rejection, TRUST_LEVEL, TaskId,
-    TaskRange, TenantId, Verdict, WorkerId, check_amount, limits, tagged_fields, tail,
+    Answer, AttemptId, AttemptResult, ComparedResult, JobId, Outcome, Rejection, TaskId, TaskRange, TenantId,
+    Verdict, WorkerId, check_amount, limits, tagged_fields, tail,
 };
 use crate::state::{State, Stop, Transaction, check_name, refuse, too_many};
 
@@ -34,9 +34,9 @@ pub struct VerifyTask {
 
 tagged_fields! {
     pub struct VerifyFields ends VerifyTask.added {
-        facts: ResultFacts = 1, since TRUST_LEVEL;
+        facts: ResultFacts = 1, since 36;
         /// The verdict that the job counts for the task so far.
-        earlier: Verdict = 2, since TRUST_LEVEL;
+        earlier: Verdict = 2, since 36;
     }
 }
 

@@ -7,8 +7,8 @@ use super::marks::DEFERRED;
 use super::party::Party;
 use crate::content::{Retained, RetentionRow};
 use crate::model::{
-    AttemptId, ComparedResult, Findings, JobId, Outcome, TRUST_LEVEL, TaskId, TaskRange, TenantId, Verdict,
-    limits, tagged_fields, tail,
+    AttemptId, ComparedResult, Findings, JobId, Outcome, TaskId, TaskRange, TenantId, Verdict, limits,
+    tagged_fields, tail,
 };
 use crate::state::{State, Stop, Transaction, too_many};
 
@@ -58,13 +58,13 @@ pub struct Verification {
 
 tagged_fields! {
     pub struct VerificationFields ends Verification.added {
-        facts: ResultFacts = 1, since TRUST_LEVEL;
+        facts: ResultFacts = 1, since 36;
         /// The nodes of `results` that have an owner.
-        owners: Vec<(Digest, String)> = 2, since TRUST_LEVEL;
+        owners: Vec<(Digest, String)> = 2, since 36;
         /// The cluster has drawn the task, and nobody has asked.
-        sample: () = 3, since TRUST_LEVEL;
+        sample: () = 3, since 36;
         /// The verdict stands, and further owners run the task to tell which worker is wrong.
-        voting: () = 4, since TRUST_LEVEL;
+        voting: () = 4, since 36;
     }
 }
 
@@ -225,9 +225,9 @@ pub struct VerifiedJob {
 tagged_fields! {
     pub struct VerifiedJobFields ends VerifiedJob.added {
         /// No later job has run one of its tasks again.
-        last_check: JobId = 1, since TRUST_LEVEL;
+        last_check: JobId = 1, since 36;
         /// The groups whose results vary on most workers. They accuse nobody.
-        varying: Vec<TaskId> = 2, since TRUST_LEVEL;
+        varying: Vec<TaskId> = 2, since 36;
     }
 }
 

@@ -6,9 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::{WebhookRow, WebhookState};
 use crate::jobs::Submit;
-use crate::model::{
-    Answer, JobId, JobWebhook, Rejection, TaskRange, TaskSpec, TenantId, UNSIGNED_WEBHOOK_LEVEL, limits,
-};
+use crate::model::{Answer, JobId, JobWebhook, Rejection, TaskRange, TaskSpec, TenantId, limits};
 use crate::state::{Stop, Transaction};
 
 /// Records results of requests.
@@ -52,7 +50,7 @@ impl Transaction<'_> {
     /// Refuses a webhook whose secret the tenant does not have, unless it is the default one.
     pub(crate) fn check_webhook(&self, body: &Submit) -> Result<(), Stop> {
         let webhook = body.groups.first().and_then(|group| group.spec.job_settings().webhook);
-        let may_be_unsigned = self.rows.meta.feature_level >= UNSIGNED_WEBHOOK_LEVEL;
+        let may_be_unsigned = !self.old_rules().signs_every_webhook();
         let webhook =
             webhook.filter(|webhook| !may_be_unsigned || webhook.secret != JobWebhook::DEFAULT_SECRET);
         match webhook.filter(|webhook| self.rows.base.secret(body.tenant, &webhook.secret).is_none()) {

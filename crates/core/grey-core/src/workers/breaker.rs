@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::rows::Presence;
 use crate::jobs::{LiveTask, Phase};
-use crate::model::{BREAKER_LEVEL, ExecutorKind, Outcome, TaskId, TaskRange, WorkerId};
+use crate::model::{ExecutorKind, Outcome, TaskId, TaskRange, WorkerId};
 use crate::state::{State, Stop, Transaction};
 
 /// The number of latest results that a breaker remembers.
@@ -320,7 +320,7 @@ impl Transaction<'_> {
             _ => false,
         };
         let is_known = self.rows.breakers.get(&worker).is_some_and(|row| row.before(executor).is_some());
-        if self.rows.meta.feature_level < BREAKER_LEVEL || (!has_failed && !is_known) {
+        if self.old_rules().lacks_breakers() || (!has_failed && !is_known) {
             return Ok(());
         }
         if self.rows.breakers.get(&worker).is_none() {
@@ -370,7 +370,7 @@ impl Transaction<'_> {
 impl State {
     pub(crate) fn check_breakers(&self) -> Result<(), String> {
         for (id, row) in &self.breakers {
-            let is_known = self.workers.contains_key(id) && self.meta.feature_level >= BREAKER_LEVEL;
+            let is_known = self.workers.contains_key(id) && !self.old_rules().lacks_breakers();
             let ascends = row.executors.is_sorted_by(|one, next| one.executor < next.executor);
             if !is_known || !ascends || row.executors.is_empty() {
                 return Err(format!("the breakers of {id} are nobody's, say nothing, or are not in force"));

@@ -34,13 +34,12 @@ pub enum FromWorker {
     /// incarnation.
     Revoked(Revoked),
     Heartbeat(Heartbeat),
-    /// Only after [`WorkerMessage::OfferTolerances`]. The worker repeats it until it gets an answer.
+    /// The worker repeats it until it gets an answer.
     Extend(ExtendLease),
-    /// Further samples of running attempts. Only after [`WorkerMessage::OfferSamples`], as the next one.
+    /// Further samples of running attempts.
     Samples(WorkerSeries),
     /// The series of attempts whose report follows.
     Series(WorkerSeries),
-    /// Only after [`WorkerMessage::OfferSamples`], which comes with the same feature level.
     Park(ParkAttempt),
     /// Only for attempts with the option `resume`. The worker repeats it until it gets [`WorkerMessage::Saved`].
     Save(SaveState),
@@ -85,7 +84,7 @@ pub enum WorkerMessage {
         leader: u64,
     },
     /// Sign statements of version 2 until the session ends. Only for workers that announced
-    /// [`crate::Ability::SignVersion2`].
+    /// [`crate::Ability::SignVersion2`]. Workers of 0.5.0 wait for this and the other offers; later ones ignore them.
     SignVersion2,
     /// The worker may ask for tolerances until the session ends. Only for workers that announced
     /// [`crate::Ability::Tolerance`].

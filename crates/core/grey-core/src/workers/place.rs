@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::jobs::{ASSIGNED, LiveTask, PENDING, Phase, take};
 use crate::model::{
-    Abilities, Ability, Answer, Assignment, AttemptId, ENTERING_LEVEL, Effect, Epoch, ExecutorKind, JobId,
-    Placement, SITE_LEVEL, Stage, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits, multiplied,
+    Abilities, Ability, Answer, Assignment, AttemptId, Effect, Epoch, ExecutorKind, JobId, Placement, Stage,
+    TaskId, TaskRange, TaskSpec, TenantId, WorkerId, limits, multiplied,
 };
 use crate::state::{Stop, Transaction};
 
@@ -232,13 +232,13 @@ impl Transaction<'_> {
             Arc::make_mut(&mut spec).options.person = None;
         }
         if spec.executor == ExecutorKind::Process
-            && self.rows.meta.feature_level >= ENTERING_LEVEL
+            && !self.old_rules().ignores_entering()
             && abilities.has(Ability::TrackEntering)
         {
             Arc::make_mut(&mut spec).options.entered = Some(self.mark_of(task, group));
         }
         if spec.executor == ExecutorKind::Process
-            && self.rows.meta.feature_level >= SITE_LEVEL
+            && !self.old_rules().lacks_worker_names()
             && abilities.has(Ability::WorkerName)
         {
             Arc::make_mut(&mut spec).options.worker_name =

@@ -9,8 +9,8 @@ use super::quarantine::{HealthEvent, Quarantine};
 use super::rows::{Presence, Worker, WorkerDevices};
 use crate::jobs::{LiveTask, Phase, validate};
 use crate::model::{
-    Abilities, Ability, Answer, Assignment, AttemptId, Devices, ELASTIC_LEVEL, Effect, OLDEST_FEATURE_LEVEL,
-    OPTIONS_LEVEL, Rejection, Resources, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
+    Abilities, Ability, Answer, Assignment, AttemptId, Devices, Effect, OLDEST_FEATURE_LEVEL, Rejection,
+    Resources, SandboxLevel, TaskId, TaskRange, Tier, WorkerId, limits,
 };
 use crate::state::{Stop, Transaction};
 
@@ -47,7 +47,7 @@ pub struct RegisterWorker {
 
 impl RegisterWorker {
     pub(crate) fn feature_level(&self) -> u16 {
-        if self.abilities.is_empty() { OLDEST_FEATURE_LEVEL } else { OPTIONS_LEVEL }
+        if self.abilities.is_empty() { OLDEST_FEATURE_LEVEL } else { 9 }
     }
 }
 
@@ -91,7 +91,7 @@ impl Transaction<'_> {
         self.join_partitions(worker);
         if body.abilities.has(Ability::Deregister)
             && node.is_some()
-            && self.rows.base.feature_level() >= ELASTIC_LEVEL
+            && !self.rows.base.old_rules().lacks_elastic_workers()
         {
             self.deregister(body.node)?;
         }

@@ -8,11 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::quarantine::{HealthEvent, WorkerHealth};
 use crate::jobs::{ASSIGNED, LiveTask, Phase, RUNNING, Ran, Setback};
 use crate::model::{
-    Answer, AttemptId, AttemptPointer, AttemptResult, BILLING_LEVEL, Content, DIRECTORY_LEVEL, Effect, Event,
-    EventKind, ExecutorKind, FULL_ISOLATION_LEVEL, Finished, HistoryRecord, Interrupted, JobId,
-    ListedManifests, OLDEST_FEATURE_LEVEL, Outcome, PIPELINE_LEVEL, Rejection, ReportFields, ReportRecord,
-    ReportedRun, RunContext, SHARING_LEVEL, STATEMENT_V2_LEVEL, SandboxLevel, SignedRoot, StatementVersion,
-    TASK_LIMITS_LEVEL, TaskId, TaskRange, WithManifests, WorkerId, limits, report_digest,
+    Answer, AttemptId, AttemptPointer, AttemptResult, Content, Effect, Event, EventKind, ExecutorKind,
+    Finished, HistoryRecord, Interrupted, JobId, ListedManifests, OLDEST_FEATURE_LEVEL, Outcome, Rejection,
+    ReportFields, ReportRecord, ReportedRun, RunContext, SandboxLevel, SignedRoot, StatementVersion, TaskId,
+    TaskRange, WithManifests, WorkerId, limits, report_digest,
 };
 use crate::state::{Stop, Transaction};
 
@@ -40,24 +39,23 @@ impl Report {
     pub(crate) fn feature_level(&self) -> u16 {
         let statements = match self.version() {
             StatementVersion::V1 => OLDEST_FEATURE_LEVEL,
-            StatementVersion::V2 => STATEMENT_V2_LEVEL,
+            StatementVersion::V2 => 16,
         };
         let isolation = self.finished.iter().map(|run| match run.result.sandbox {
             SandboxLevel::None | SandboxLevel::ProcessGroup | SandboxLevel::PidNamespace => {
                 OLDEST_FEATURE_LEVEL
             }
-            SandboxLevel::Limits => TASK_LIMITS_LEVEL,
-            SandboxLevel::Full => FULL_ISOLATION_LEVEL,
+            SandboxLevel::Limits => 11,
+            SandboxLevel::Full => 17,
         });
-        let directories =
-            self.finished.iter().filter_map(|run| run.result.directory().map(|_| DIRECTORY_LEVEL));
-        let manifests = self.finished.iter().filter(|run| !run.manifests.is_empty()).map(|_| PIPELINE_LEVEL);
+        let directories = self.finished.iter().filter_map(|run| run.result.directory().map(|_| 35));
+        let manifests = self.finished.iter().filter(|run| !run.manifests.is_empty()).map(|_| 35);
         let interrupted = self.finished.iter().filter(|run| run.result.outcome == Outcome::Interrupted);
         isolation
             .chain(directories)
             .chain(self.finished.iter().map(|run| run.result.tail_level()))
             .chain(manifests)
-            .chain(interrupted.map(|_| SHARING_LEVEL))
+            .chain(interrupted.map(|_| 35))
             .fold(statements, u16::max)
     }
 
@@ -215,7 +213,7 @@ impl Transaction<'_> {
                 self.charge_output(live.group, &run.result)?;
             }
             let is_cancelled = live.as_ref().is_some_and(|live| matches!(live.phase, Phase::Stopping { .. }));
-            if is_cancelled && self.rows.meta.feature_level >= BILLING_LEVEL {
+            if is_cancelled && !self.old_rules().bills_no_cancelled_attempts() {
                 tally.cancelled.push(leaf.saturating_add(offset));
             }
             let Some(live) = live.filter(|_| !is_cancelled) else {

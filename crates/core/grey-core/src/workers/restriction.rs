@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::register::RegisterWorker;
 use super::rows::Worker;
-use crate::model::{Ability, ELASTIC_LEVEL, TaskId, TaskSpec, TenantId, WorkerId, limits};
+use crate::model::{Ability, TaskId, TaskSpec, TenantId, WorkerId, limits};
 use crate::state::{State, Transaction};
 
 /// The label in which a worker announces the milliseconds until its deadline. A span needs no common clock. The state
@@ -124,7 +124,7 @@ impl Transaction<'_> {
     pub(crate) fn take_deadline(&self, body: &mut RegisterWorker) -> Option<u64> {
         let place = body.labels.iter().position(|(key, _)| key == TIME_LEFT_LABEL);
         let (_, left_ms) =
-            body.labels.remove(place.filter(|_| self.rows.base.feature_level() >= ELASTIC_LEVEL)?);
+            body.labels.remove(place.filter(|_| !self.rows.base.old_rules().lacks_elastic_workers())?);
         Some(self.deadline_base_ms().saturating_add(left_ms.parse().ok()?))
     }
 

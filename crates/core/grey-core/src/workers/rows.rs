@@ -174,18 +174,6 @@ impl Worker {
         )
     }
 
-    /// Whether the worker could start a task at once.
-    pub(crate) fn could_start(&self, spec: &TaskSpec) -> bool {
-        let with_it = self.charged.checked_add(&spec.resources);
-        let has_free = |needed: &Devices| {
-            let kind = self.devices.iter().find(|kind| kind.name == needed.name);
-            kind.is_some_and(|kind| u64::from(kind.count) >= kind.charged.saturating_add(needed.count.into()))
-        };
-        self.suits(spec)
-            && with_it.is_some_and(|charged| charged.fits(&self.capacity))
-            && spec.devices.iter().all(has_free)
-    }
-
     /// Charges the worker for attempts of a task. `None` if a charge would overflow.
     pub(crate) fn charge(&mut self, spec: &TaskSpec, attempts: u32) -> Option<()> {
         self.held = self.held.checked_add(attempts)?;

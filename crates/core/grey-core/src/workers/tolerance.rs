@@ -4,9 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::jobs::Phase;
-use crate::model::{
-    Ability, Answer, AttemptId, Effect, TOLERANCE_LEVEL, TaskId, Tolerance, WorkerId, limits,
-};
+use crate::model::{Ability, Answer, AttemptId, Effect, TaskId, Tolerance, WorkerId, limits};
 use crate::state::{State, Stop, Transaction, refuse};
 
 /// The least by which a grant exceeds the age of its attempt, in milliseconds.
@@ -64,10 +62,7 @@ impl Transaction<'_> {
     ) -> Result<(), Stop> {
         let due = self.tolerance_due(group, 0)?;
         let is_enforced = || self.has_ability(worker, Ability::Tolerance);
-        if due.shortest_ms > limits::LEASE_MS
-            && self.rows.meta.feature_level >= TOLERANCE_LEVEL
-            && is_enforced()
-        {
+        if due.shortest_ms > limits::LEASE_MS && !self.old_rules().lacks_tolerances() && is_enforced() {
             let tolerances = vec![(attempt, self.grant(attempt.task, due))];
             self.effects.push(Effect::Tolerate { worker, tolerances });
         }

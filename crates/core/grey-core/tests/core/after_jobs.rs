@@ -1,9 +1,8 @@
 //! Jobs that start after other jobs, case by case.
 
 use grey_core::{
-    AUTOMATION_LEVEL, AfterJob, Answer, Cancel, Command, Effect, Entry, Epoch, HistoryRecord, JobId,
-    JobRecord, Outcome, Rejection, State, Submit, Target, TaskId, TaskRange, TenantId, WorkerId, apply,
-    limits, plan,
+    AfterJob, Answer, Cancel, Command, Effect, Entry, Epoch, HistoryRecord, JobId, JobRecord, Outcome,
+    Rejection, State, Submit, Target, TaskId, TaskRange, TenantId, WorkerId, apply, limits, plan,
 };
 
 use crate::support::{TENANT, applied, finished, founded, founded_at_newest, register, report, spec, submit};
@@ -178,7 +177,7 @@ fn end_of_a_job_reaches_many_dependents_in_bounded_entries() {
 fn dependencies_need_their_feature_level() {
     let (mut state, _) = founded();
     let entry = Entry { time_ms: 0, command: Command::Submit(after(&[(1, false, None)], 1)) };
-    let refused = Rejection::FeatureLevel { needed: AUTOMATION_LEVEL, in_force: 3 };
+    let refused = Rejection::FeatureLevel { needed: 19, in_force: 3 };
     assert_eq!(apply(&mut state, 1, 2, &entry.encode().unwrap()).unwrap().answer, Err(refused));
 }
 

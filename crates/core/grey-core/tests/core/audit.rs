@@ -1,9 +1,9 @@
 //! Audit records: each change of tenants, tokens and nodes leaves one, in the same entry.
 
 use grey_core::{
-    AUDIT_LEVEL, Answer, Applied, AuditLeaf, Command, CreateTenant, CreateToken, Effect, Entry, EntryError,
-    HistoryRecord, RaiseFeatureLevel, RecordRefusals, Refusals, Rejection, Requester, RevokeToken,
-    SetTenantQuota, State, TaskDefaults, TenantId, TokenRole, TokenRow, limits,
+    Answer, Applied, AuditLeaf, Command, CreateTenant, CreateToken, Effect, Entry, EntryError, HistoryRecord,
+    RaiseFeatureLevel, RecordRefusals, Refusals, Rejection, Requester, RevokeToken, SetTenantQuota, State,
+    TaskDefaults, TenantId, TokenRole, TokenRow, limits,
 };
 use grey_proof::{AuditOutcome, AuditRecord, Digest, leaf_hash};
 
@@ -147,7 +147,7 @@ fn long_texts_of_requester_are_cut_and_impossible_time_is_replaced() {
 #[test]
 fn records_begin_with_their_feature_level() {
     let mut state = founded().0;
-    for level in state.feature_level() + 1..AUDIT_LEVEL {
+    for level in state.feature_level() + 1..10 {
         let raised = applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
         assert!(records(&raised).is_empty());
     }
@@ -158,9 +158,9 @@ fn records_begin_with_their_feature_level() {
         Command::RecordRefusals(RecordRefusals { refusals: Vec::new() }),
     ] {
         let refused = applied(&mut state, command).answer;
-        assert!(matches!(refused, Err(Rejection::FeatureLevel { needed: AUDIT_LEVEL, .. })), "{refused:?}");
+        assert!(matches!(refused, Err(Rejection::FeatureLevel { needed: 10, .. })), "{refused:?}");
     }
-    let raised = one(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(AUDIT_LEVEL)));
+    let raised = one(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(10)));
     assert_eq!((raised.number, raised.action.as_str()), (1, "cluster.upgrade"));
 }
 

@@ -1,10 +1,9 @@
 //! Prices, the meter of stored content, cancelled attempts in bills, and the caps that quotas give.
 
 use grey_core::{
-    Answer, BILLING_LEVEL, Cancel, Command, Effect, Epoch, HistoryRecord, JobId, MeterStorage, Outcome,
-    QuotaResource, RaiseFeatureLevel, Rejection, ReportRecord, Resources, SandboxLevel, SetIsolation,
-    SetPrices, SetQuotaCaps, SetResourceQuota, State, Target, TaskId, TaskLimits, TaskRange, TaskSpec,
-    WorkerId, plan,
+    Answer, Cancel, Command, Effect, Epoch, HistoryRecord, JobId, MeterStorage, Outcome, QuotaResource,
+    RaiseFeatureLevel, Rejection, ReportRecord, Resources, SandboxLevel, SetIsolation, SetPrices,
+    SetQuotaCaps, SetResourceQuota, State, Target, TaskId, TaskLimits, TaskRange, TaskSpec, WorkerId, plan,
 };
 use grey_proof::PriceList;
 
@@ -181,7 +180,7 @@ fn caps_are_on_in_a_new_cluster_and_off_in_one_that_has_had_jobs() {
     let mut state = founded().0;
     applied(&mut state, Command::Submit(submit(vec![(spec("a"), 1)]))).answer.unwrap();
     assert!(state.jobs().contains_key(&JobId(1)));
-    for level in state.feature_level() + 1..=BILLING_LEVEL {
+    for level in state.feature_level() + 1..=35 {
         applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     assert!(!state.has_quota_caps());

@@ -11,8 +11,6 @@ use crate::support::{applied, finished, founded, pass, register, report, spec, s
 
 const BROKEN: WorkerId = WorkerId(1);
 const PROBES: usize = 2;
-/// The feature level that introduced breakers.
-const BREAKER_LEVEL: u16 = 5;
 
 /// A cluster at the newest level with this many workers.
 fn cluster(workers: u8) -> State {
@@ -223,7 +221,7 @@ fn breakers_open_on_at_most_half_of_workers_but_always_on_one() {
 #[test]
 fn breaker_counts_nothing_below_its_feature_level() {
     let (mut state, _) = founded();
-    for level in OLDEST_FEATURE_LEVEL + 1..BREAKER_LEVEL {
+    for level in OLDEST_FEATURE_LEVEL + 1..5 {
         applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     applied(&mut state, register(1, 1, 16, vec![])).answer.unwrap();

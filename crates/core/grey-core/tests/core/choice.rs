@@ -155,13 +155,13 @@ fn placement_violating_constraints_is_stale() {
 }
 
 #[test]
-fn excess_device_tasks_are_prefetched_and_leave_no_device_idle() {
+fn excess_device_tasks_leave_no_device_idle() {
     let mut state = three_workers();
     let body = submit(vec![(TaskSpec { devices: gpus(1), ..spec("gpu") }, 5)]);
     applied(&mut state, Command::Submit(body)).answer.unwrap();
     placed(&mut state);
     let charged = |state: &State, worker: u32| state.workers()[&WorkerId(worker)].devices[0].charged;
-    assert_eq!(charged(&state, 1) + charged(&state, 2), 5);
+    assert_eq!(charged(&state, 1) + charged(&state, 2), 3);
     assert!(
         charged(&state, 1) >= 1 && charged(&state, 2) >= 2,
         "no device lies idle while a task waits for one"

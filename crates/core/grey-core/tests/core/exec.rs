@@ -1,8 +1,7 @@
 //! Audit records of programs inside of running attempts.
 
 use grey_core::{
-    AttemptId, Command, EXEC_LEVEL, Effect, Entry, Epoch, ExecEvent, HistoryRecord, RecordExec, Rejection,
-    TaskId, apply,
+    AttemptId, Command, Effect, Entry, Epoch, ExecEvent, HistoryRecord, RecordExec, Rejection, TaskId, apply,
 };
 
 use crate::support::{TENANT, applied, founded, founded_at_newest};
@@ -43,5 +42,5 @@ fn published_form_of_exec_records_stays() {
     );
     let (mut state, _) = founded();
     let answer = apply(&mut state, 1, 2, &encoded(ExecEvent::Begun)).unwrap().answer;
-    assert_eq!(answer, Err(Rejection::FeatureLevel { needed: EXEC_LEVEL, in_force: 3 }));
+    assert_eq!(answer, Err(Rejection::FeatureLevel { needed: 18, in_force: 3 }));
 }

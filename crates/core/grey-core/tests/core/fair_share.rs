@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use grey_core::{
     Abilities, AttemptId, Command, CreateTenant, Devices, Effect, Entry, Epoch, ExecutorKind, LoadError,
-    LoseWorker, Meta, Outcome, RegisterWorker, Rejection, Resources, Revoked, SERVICE_LEVEL, SandboxLevel,
+    LoseWorker, Meta, Outcome, RegisterWorker, Rejection, Resources, Revoked, SandboxLevel,
     SetServiceHalfLife, State, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, apply_entry,
     expected_wait_us, limits, plan, steal,
 };
@@ -757,7 +757,7 @@ fn a_half_life_is_refused_out_of_its_bounds_and_before_its_feature_level() {
     }
     let (mut earlier, _) = founded();
     let refused = applied(&mut earlier, half_life(None)).answer;
-    assert!(matches!(refused, Err(Rejection::FeatureLevel { needed: SERVICE_LEVEL, .. })), "{refused:?}");
+    assert!(matches!(refused, Err(Rejection::FeatureLevel { needed: 9, .. })), "{refused:?}");
 }
 
 #[test]
@@ -777,7 +777,7 @@ fn half_life_encoding_is_stable_and_needs_its_feature_level() {
     };
     assert_eq!(load(&rows).unwrap().service_half_life_ms(), Some(86_400_000));
     let mut meta: Meta = postcard::from_bytes(&rows[&vec![1]]).unwrap();
-    meta.feature_level = SERVICE_LEVEL - 1;
+    meta.feature_level = 8;
     rows.insert(vec![1], postcard::to_allocvec(&meta).unwrap());
     let refused = load(&rows).err().unwrap();
     assert!(

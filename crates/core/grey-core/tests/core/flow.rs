@@ -121,36 +121,18 @@ fn job_at_parallel_limit_does_not_prevent_work_stealing() {
     applied(&mut state, Command::Submit(submit(vec![(spec("a"), 20)]))).answer.unwrap();
     let limited = FlowSubmission { parallel: Some(1), ..FlowSubmission::default() };
     applied(&mut state, with_flow(&[("b", 3)], limited)).answer.unwrap();
-    assert_eq!(place(&mut state).len(), 21);
+    let placements = [(1, 20), (21, 1)].map(|(first, count)| grey_core::Placement {
+        worker: WorkerId(1),
+        tasks: TaskRange { first: TaskId(first), count },
+        epoch: Epoch(1),
+    });
+    let plan = grey_core::Plan { version: grey_core::PLAN_VERSION, placements: placements.to_vec() };
+    applied(&mut state, Command::Plan(plan)).answer.unwrap();
     // When another worker registers, then it gets some of the 20 tasks.
     applied(&mut state, register(2, 1, 100, vec![]));
     assert_eq!(place(&mut state), [0u64; 0]);
     let asked = grey_core::steal(&state, 100);
     assert_eq!(asked[&WorkerId(1)].len(), 10);
-}
-
-#[test]
-fn worker_with_excess_prefetch_yields_tasks_to_idle_worker() {
-    // Given a worker that held 12 small tasks while it ended many in a second, and that asks for 2 slots at present.
-    let (mut state, _) = founded();
-    applied(&mut state, register(1, 1, 12, vec![]));
-    let mut small = spec("a");
-    small.resources.cpu_millicores = 1;
-    applied(&mut state, Command::Submit(submit(vec![(small, 12)]))).answer.unwrap();
-    assert_eq!(place(&mut state).len(), 12);
-    let first = AttemptId { task: TaskId(1), epoch: Epoch(1) };
-    let mut began = report(&state, WorkerId(1), vec![first], vec![]);
-    began.slots = 2;
-    applied(&mut state, Command::Report(began)).answer.unwrap();
-    assert!(grey_core::steal(&state, 100).is_empty(), "nobody else may have it");
-    // When a worker that starts 4 at once is idle, then it gets the latest 4 tasks.
-    applied(&mut state, register(2, 1, 8, vec![]));
-    let last = |from: u64, to: u64| -> Vec<u64> { (from..=to).rev().collect() };
-    let tasks = |asked: &[AttemptId]| -> Vec<u64> { asked.iter().map(|attempt| attempt.task.0).collect() };
-    assert_eq!(tasks(&grey_core::steal(&state, 100)[&WorkerId(1)]), last(9, 12));
-    // When a third worker has room for all, then it gets only those that the holder does not ask for.
-    applied(&mut state, register(3, 1, 100, vec![]));
-    assert_eq!(tasks(&grey_core::steal(&state, 100)[&WorkerId(1)]), last(3, 12));
 }
 
 #[test]

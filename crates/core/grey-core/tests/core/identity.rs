@@ -453,7 +453,7 @@ fn forget_node_removes_its_worker_once_all_attempts_have_ended() {
     applied(&mut earlier, Command::ForgetNode(ForgetNode { node })).answer.unwrap();
     assert_eq!(earlier.workers().len(), 2, "its row stays, as it always did");
     // When the level is in force, then the attempt must end first, here because its worker is lost.
-    for level in state.feature_level() + 1..=grey_core::FORGET_REMOVED_NODES_LEVEL {
+    for level in state.feature_level() + 1..=7 {
         let newest = runs_newest(&state);
         applied(&mut state, newest).answer.unwrap();
         applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
@@ -497,7 +497,7 @@ fn reports_of_blocked_worker_are_refused_until_it_is_unblocked() {
     applied(&mut earlier, report.clone()).answer.unwrap();
     assert!(earlier.jobs().is_empty(), "the job has ended");
     // From this level on it does not count, and nothing else changes.
-    for level in state.feature_level() + 1..=grey_core::REJECT_BLOCKED_REPORTS_LEVEL {
+    for level in state.feature_level() + 1..=8 {
         let newest = runs_newest(&state);
         applied(&mut state, newest).answer.unwrap();
         applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();

@@ -1,9 +1,9 @@
 //! Enforced limits of tasks, and the least isolation of a cluster and of a tenant.
 
 use grey_core::{
-    Abilities, Ability, Command, Entry, Epoch, ExecutorKind, FULL_ISOLATION_LEVEL, FullObstacle,
-    LimitsObstacle, Outcome, RegisterWorker, Rejection, SandboxLevel, SetIsolation, State, TASK_LIMITS_LEVEL,
-    TaskId, TaskLimits, TaskOptions, TaskRange, TaskSpec, TenantId, WorkerId, apply, limits, plan,
+    Abilities, Ability, Command, Entry, Epoch, ExecutorKind, FullObstacle, LimitsObstacle, Outcome,
+    RegisterWorker, Rejection, SandboxLevel, SetIsolation, State, TaskId, TaskLimits, TaskOptions, TaskRange,
+    TaskSpec, TenantId, WorkerId, apply, limits, plan,
 };
 
 use crate::support::{TENANT, applied, finished, founded, founded_at_newest, register, report, spec, submit};
@@ -67,7 +67,7 @@ fn setting_is_refused_for_unknown_tenant_and_below_its_feature_level() {
     let (mut state, _) = founded();
     for command in [set(None, None), Command::Submit(submit(vec![(capped(CAPS), 1)]))] {
         let answer = apply(&mut state, 1, 2, &encoded(command)).unwrap().answer;
-        assert_eq!(answer, Err(Rejection::FeatureLevel { needed: TASK_LIMITS_LEVEL, in_force: 3 }));
+        assert_eq!(answer, Err(Rejection::FeatureLevel { needed: 11, in_force: 3 }));
     }
 }
 
@@ -144,10 +144,10 @@ fn fully_isolated_task_waits_for_a_worker_that_enforces_the_level() {
 #[test]
 fn full_isolation_has_its_feature_level_and_needs_limits() {
     let level = |command: Command| grey_core::level_of_entry(&encoded(command)).unwrap();
-    assert_eq!(level(set(None, Some(SandboxLevel::Full))), FULL_ISOLATION_LEVEL);
+    assert_eq!(level(set(None, Some(SandboxLevel::Full))), 17);
     let mut wanted = capped(CAPS);
     wanted.options.full_isolation = Some(());
-    assert_eq!(level(Command::Submit(submit(vec![(wanted.clone(), 1)]))), FULL_ISOLATION_LEVEL);
+    assert_eq!(level(Command::Submit(submit(vec![(wanted.clone(), 1)]))), 17);
     // The option has no content: its tag 5 and 0 bytes.
     let alone = TaskOptions { full_isolation: Some(()), ..TaskOptions::default() };
     assert_eq!(postcard::to_allocvec(&alone).unwrap(), [1, 5, 0]);
@@ -186,7 +186,7 @@ fn report_of_a_limited_attempt_needs_its_feature_level() {
     let mut body = report(&state, WorkerId(1), Vec::new(), vec![ended]);
     assert_eq!(level(&Command::Report(body.clone())), 3);
     body.finished[0].result.sandbox = SandboxLevel::Limits;
-    assert_eq!(level(&Command::Report(body.clone())), TASK_LIMITS_LEVEL);
+    assert_eq!(level(&Command::Report(body.clone())), 11);
     body.finished[0].result.sandbox = SandboxLevel::Full;
-    assert_eq!(level(&Command::Report(body)), FULL_ISOLATION_LEVEL);
+    assert_eq!(level(&Command::Report(body)), 17);
 }

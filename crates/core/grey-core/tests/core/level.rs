@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use grey_core::{
-    AdmitNode, Answer, Command, CreateJoinToken, DRAFT_LEVEL, EnrolFounder, Entry, EntryError, ForgetNode,
-    JoinTokenRow, LoadError, Meta, NEWEST_FEATURE_LEVEL, NodeRole, NodeStanding, NodeVersion,
-    OLDEST_FEATURE_LEVEL, OPEN_LEVEL, OtherDraft, RELEASED_LEVEL, RaiseFeatureLevel, RateLimit, RateRefusal,
-    Rejection, Requester, SetNodeStanding, SetNodeVersion, SetQuarantine, SetTenantQuota, State, TenantId,
-    TokenRole, TokenRow, apply, level_of_entry, limits,
+    AdmitNode, Answer, Command, CreateJoinToken, EnrolFounder, Entry, EntryError, ForgetNode, JoinTokenRow,
+    LoadError, Meta, NEWEST_FEATURE_LEVEL, NodeRole, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL,
+    OPEN_LEVEL, OtherDraft, RELEASED_LEVEL, RaiseFeatureLevel, RateLimit, RateRefusal, Rejection, Requester,
+    SetNodeStanding, SetNodeVersion, SetQuarantine, SetTenantQuota, State, TenantId, TokenRole, TokenRow,
+    apply, level_of_entry, limits,
 };
 use grey_proof::Digest;
 
@@ -288,7 +288,7 @@ fn level_and_quota_command_encodings_are_stable() {
 fn rows_of_another_draft_of_the_open_level_are_refused_by_name() {
     let mut rows: BTreeMap<Vec<u8>, Vec<u8>> = at_newest().all_rows().into_iter().collect();
     let key = [&[1][..], &OPEN_LEVEL.to_be_bytes()].concat();
-    let place = usize::from(OPEN_LEVEL - DRAFT_LEVEL) + 1;
+    let place = usize::from(OPEN_LEVEL - 35) + 1;
     assert_eq!(rows.keys().nth(place), Some(&key), "the drafts follow the row with the level");
     rows.insert(key.clone(), vec![99]);
     // The draft is the reason, and not the first row that it has changed.
@@ -303,7 +303,7 @@ fn rows_of_another_draft_of_the_open_level_are_refused_by_name() {
 
 #[test]
 fn entry_of_another_draft_of_an_open_or_released_level_halts() {
-    for level in DRAFT_LEVEL..=OPEN_LEVEL {
+    for level in 35..=OPEN_LEVEL {
         let mut other = RaiseFeatureLevel::to(level);
         other.added.draft = Some(99);
         let command = Command::RaiseFeatureLevel(other);
@@ -332,5 +332,5 @@ fn entry_has_the_level_of_the_tagged_fields_that_are_set() {
     let mut body = RaiseFeatureLevel::to(NEXT);
     assert_eq!(Command::RaiseFeatureLevel(body.clone()).feature_level(), NEXT);
     body.added.draft = Some(1);
-    assert_eq!(Command::RaiseFeatureLevel(body).feature_level(), DRAFT_LEVEL);
+    assert_eq!(Command::RaiseFeatureLevel(body).feature_level(), 35);
 }

@@ -372,10 +372,12 @@ fn the_higher_priority_goes_first_and_equal_ones_in_order_of_submission() {
 
 #[test]
 fn two_tenants_get_equal_shares_of_a_full_worker() {
-    let (mut state, _) = founded();
+    let (mut state, _) = crate::support::founded_at_newest();
     applied(&mut state, register(1, 1, 1_000, vec![]));
     for tenant in [1, 2] {
-        let mut submit = submit(vec![(spec("a"), 5_000)]);
+        let mut small = spec("a");
+        small.resources.cpu_millicores = 1;
+        let mut submit = submit(vec![(small, 5_000)]);
         submit.tenant = grey_core::TenantId(tenant);
         applied(&mut state, Command::Submit(submit));
     }
@@ -583,10 +585,10 @@ fn rows_added_and_removed_between_checkpoints_are_not_written() {
     let (mut state, _) = founded();
     applied(&mut state, register(1, 1, 100, vec![]));
     let founding = state.take_dirty_rows().len();
-    for round in 0..50 {
-        applied(&mut state, Command::Submit(submit(vec![(spec("a"), 20)])));
+    for round in 0..100 {
+        applied(&mut state, Command::Submit(submit(vec![(spec("a"), 10)])));
         place_all(&mut state);
-        finish(&mut state, 1 + round * 20, 20, 1, Outcome::Exited(0));
+        finish(&mut state, 1 + round * 10, 10, 1, Outcome::Exited(0));
     }
     let rows = state.take_dirty_rows();
     assert!(rows.len() <= founding, "{} rows for a thousand tasks of which none is left", rows.len());

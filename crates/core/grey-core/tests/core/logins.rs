@@ -1,8 +1,8 @@
 //! Logins by an identity provider: their tokens, their nonces, their audit records and their format.
 
 use grey_core::{
-    AUTOMATION_LEVEL, Answer, Command, CreateJoinToken, CreateLoginToken, Effect, Entry, HistoryRecord,
-    JoinTokenRow, LoginNonce, NodeRole, Rejection, State, TokenRole, TokenRow, limits,
+    Answer, Command, CreateJoinToken, CreateLoginToken, Effect, Entry, HistoryRecord, JoinTokenRow,
+    LoginNonce, NodeRole, Rejection, State, TokenRole, TokenRow, limits,
 };
 use grey_proof::Digest;
 
@@ -121,7 +121,7 @@ fn login_is_bounded_and_audited() {
 #[test]
 fn published_bytes_stay_the_same() {
     let command = Command::CreateLoginToken(Box::new(login(1, Some(7))));
-    assert_eq!(command.feature_level(), AUTOMATION_LEVEL);
+    assert_eq!(command.feature_level(), 19);
     let bytes = Entry { time_ms: 0x01020304, command }.encode().unwrap();
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     let (token, nonce) = ("01".repeat(32), "07".repeat(32));

@@ -24,7 +24,6 @@ mod mounts;
 mod network;
 mod options;
 mod pipelines;
-mod planner;
 mod presence;
 mod properties;
 mod quarantine;

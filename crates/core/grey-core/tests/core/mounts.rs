@@ -1,8 +1,8 @@
 //! Directories of workers that tasks name.
 
 use grey_core::{
-    Abilities, Ability, Architecture, BlobReference, Command, DeclaredMount, Entry, MOUNTS_LEVEL,
-    RegisterWorker, Rejection, State, TREES_LEVEL, TaskId, TaskOptions, TaskSpec, TaskTree, WorkerId, plan,
+    Abilities, Ability, Architecture, BlobReference, Command, DeclaredMount, Entry, RegisterWorker,
+    Rejection, State, TaskId, TaskOptions, TaskSpec, TaskTree, WorkerId, plan,
 };
 use grey_proof::Digest;
 
@@ -93,10 +93,10 @@ fn published_form_of_directories_stays() {
     let value = b"\x03one\x01\x04data\x01\x05/data\x01";
     let expected = [&[1, 8, value.len() as u8][..], value].concat();
     assert_eq!(postcard::to_allocvec(&options).unwrap(), expected);
-    assert_eq!(options.feature_level(), MOUNTS_LEVEL);
+    assert_eq!(options.feature_level(), 18);
     let entry =
         Entry { time_ms: 0, command: Command::Submit(submit(vec![(mounting(spec("a"), "data", true), 1)])) };
-    assert_eq!(grey_core::level_of_entry(&entry.encode().unwrap()), Some(MOUNTS_LEVEL));
+    assert_eq!(grey_core::level_of_entry(&entry.encode().unwrap()), Some(18));
 }
 
 fn with_tree(place: &str) -> TaskSpec {
@@ -143,7 +143,7 @@ fn published_form_of_archives_stays() {
         TaskOptions { limits: None, full_isolation: None, ..TaskOptions::clone(&with_tree("/e").options) };
     let expected = [&[1, 9, 38, 1, 2, b'/', b'e'][..], &[7; 32], &[0xac, 2]].concat();
     assert_eq!(postcard::to_allocvec(&options).unwrap(), expected);
-    assert_eq!(options.feature_level(), TREES_LEVEL);
+    assert_eq!(options.feature_level(), 18);
 }
 
 fn with_layers(seeds: &[u8]) -> TaskSpec {

@@ -1,9 +1,9 @@
 //! Networks of tasks, and the widest one of a cluster and of a tenant.
 
 use grey_core::{
-    Abilities, Ability, Command, Entry, ExecutorKind, NETWORK_LEVEL, NetworkObstacle, RegisterWorker,
-    Rejection, SandboxLevel, SetIsolation, SetNetwork, State, TaskLimits, TaskNetwork, TaskOptions, TaskSpec,
-    TenantId, WorkerId, apply, plan,
+    Abilities, Ability, Command, Entry, ExecutorKind, NetworkObstacle, RegisterWorker, Rejection,
+    SandboxLevel, SetIsolation, SetNetwork, State, TaskLimits, TaskNetwork, TaskOptions, TaskSpec, TenantId,
+    WorkerId, apply, plan,
 };
 
 use crate::support::{TENANT, applied, founded, founded_at_newest, register, spec, submit};
@@ -126,7 +126,7 @@ fn published_forms_of_networks_stay() {
     let (mut state, _) = founded();
     for command in [set(None, None), Command::Submit(submit(vec![(full(TaskNetwork::Internet), 1)]))] {
         let answer = apply(&mut state, 1, 2, &encoded(command)).unwrap().answer;
-        assert_eq!(answer, Err(Rejection::FeatureLevel { needed: NETWORK_LEVEL, in_force: 3 }));
+        assert_eq!(answer, Err(Rejection::FeatureLevel { needed: 18, in_force: 3 }));
     }
     // The options have no content: their tags and 0 bytes.
     let bytes = |options: TaskOptions| postcard::to_allocvec(&options).unwrap();

@@ -2,8 +2,8 @@
 
 use grey_core::{
     Abilities, Ability, Command, Effect, Entry, EntryError, ListedOptions, NEWEST_FEATURE_LEVEL,
-    OPTIONS_LEVEL, RegisterWorker, Rejection, SpecOptions, State, TaskId, TaskOptions, TaskSpec,
-    VERIFICATION_LEVEL, WorkerId, apply, limits, plan,
+    RegisterWorker, Rejection, SpecOptions, State, TaskId, TaskOptions, TaskSpec, WorkerId, apply, limits,
+    plan,
 };
 use grey_proof::Digest;
 
@@ -121,9 +121,9 @@ fn entry_needs_options_level_only_if_it_has_options() {
     let plain = encoded(Command::Submit(submit(vec![(spec("a"), 1)])));
     let with = encoded(Command::Submit(submit(vec![(spec("a"), 1), (patient("b"), 2)])));
     let level = |bytes: &[u8]| grey_core::level_of_entry(bytes).unwrap();
-    assert_eq!((level(&plain), level(&with)), (3, OPTIONS_LEVEL));
+    assert_eq!((level(&plain), level(&with)), (3, 9));
     assert_eq!(level(&encoded(understanding(1, &[]))), 3);
-    assert_eq!(level(&encoded(understanding(1, &[1]))), OPTIONS_LEVEL);
+    assert_eq!(level(&encoded(understanding(1, &[1]))), 9);
     let Command::Submit(read) = Entry::decode(&with).unwrap().command else { panic!("no submission") };
     assert_eq!(
         [&*read.groups[0].spec.options, &*read.groups[1].spec.options],
@@ -162,7 +162,7 @@ fn unknown_or_misplaced_option_does_not_decode() {
 fn option_is_refused_below_its_feature_level() {
     let (mut state, _) = founded();
     let answer = apply(&mut state, 1, 2, &encoded(Command::Submit(submit(vec![(patient("a"), 1)])))).unwrap();
-    let refused = Rejection::FeatureLevel { needed: OPTIONS_LEVEL, in_force: 3 };
+    let refused = Rejection::FeatureLevel { needed: 9, in_force: 3 };
     assert_eq!(answer.answer, Err(refused));
 }
 
@@ -327,7 +327,7 @@ fn published_options_keep_their_form() {
     );
     assert_eq!(OPTIONS.required().iter().collect::<Vec<_>>(), [("stop_grace_ms", Ability::StopGrace)]);
     assert_eq!(postcard::to_allocvec(&OPTIONS).unwrap(), [1, 1, 3, 0xb0, 0xea, 1]);
-    assert!(OPTIONS.feature_level() == OPTIONS_LEVEL && OPTIONS_LEVEL <= NEWEST_FEATURE_LEVEL);
+    assert!(OPTIONS.feature_level() == 9 && 9 <= NEWEST_FEATURE_LEVEL);
     assert_eq!(TaskOptions::default().feature_level(), 3);
     let own = TaskOptions {
         avoided_nodes: Some(vec![Digest([7; 32])]),
@@ -336,5 +336,5 @@ fn published_options_keep_their_form() {
     };
     let nodes = [&[2, 3, 33, 1][..], &[7; 32]].concat();
     assert_eq!(postcard::to_allocvec(&own).unwrap(), [&nodes[..], &[4, 1, 2]].concat());
-    assert_eq!((own.feature_level(), own.required().iter().count()), (VERIFICATION_LEVEL, 0));
+    assert_eq!((own.feature_level(), own.required().iter().count()), (14, 0));
 }

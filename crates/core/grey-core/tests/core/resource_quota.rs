@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use grey_core::{
     Answer, AttemptId, Command, Devices, Entry, Epoch, OLDEST_FEATURE_LEVEL, Outcome, QuotaResource,
-    RESOURCE_QUOTA_LEVEL, RateRefusal, Rejection, Resources, SetResourceQuota, State, Submit, TaskId,
-    TaskRange, TaskSpec, TenantId, WorkerId, limits, plan,
+    RateRefusal, Rejection, Resources, SetResourceQuota, State, Submit, TaskId, TaskRange, TaskSpec,
+    TenantId, WorkerId, limits, plan,
 };
 
 use crate::support::{
@@ -376,7 +376,7 @@ fn wrong_quota_is_refused() {
     assert!(state.resource_quota(Some(TENANT)).is_none());
     let (mut early, _) = founded();
     let refused = applied(&mut early, quota(None, &[])).answer;
-    let expected = Rejection::FeatureLevel { needed: RESOURCE_QUOTA_LEVEL, in_force: OLDEST_FEATURE_LEVEL };
+    let expected = Rejection::FeatureLevel { needed: 12, in_force: OLDEST_FEATURE_LEVEL };
     assert_eq!(refused, Err(expected));
 }
 

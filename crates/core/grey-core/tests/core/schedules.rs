@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use grey_core::{
-    AUTOMATION_LEVEL, Answer, BlobReference, Command, DueRun, Effect, Entry, Epoch, InputFile, JobId,
-    JobWebhook, MissedRuns, Outcome, Overlap, PauseSchedule, Rejection, RemoveSchedule, RunOutcome,
-    SCHEDULE_LABEL, ScheduleDefinition, ScheduleProgress, SetSchedule, SetTenantSuspended, SkipRuns,
-    StartScheduledRun, State, Submit, TaskId, TaskRange, WorkerId, apply, limits, plan,
+    Answer, BlobReference, Command, DueRun, Effect, Entry, Epoch, InputFile, JobId, JobWebhook, MissedRuns,
+    Outcome, Overlap, PauseSchedule, Rejection, RemoveSchedule, RunOutcome, SCHEDULE_LABEL,
+    ScheduleDefinition, ScheduleProgress, SetSchedule, SetTenantSuspended, SkipRuns, StartScheduledRun,
+    State, Submit, TaskId, TaskRange, WorkerId, apply, limits, plan,
 };
 use grey_proof::Digest;
 use proptest::prelude::*;
@@ -348,7 +348,7 @@ proptest! {
 fn schedules_need_their_feature_level() {
     let (mut state, _) = founded();
     let entry = Entry { time_ms: 0, command: demanded(None) }.encode().unwrap();
-    let refused = Rejection::FeatureLevel { needed: AUTOMATION_LEVEL, in_force: 3 };
+    let refused = Rejection::FeatureLevel { needed: 19, in_force: 3 };
     assert_eq!(apply(&mut state, 1, 2, &entry).unwrap().answer, Err(refused));
 }
 

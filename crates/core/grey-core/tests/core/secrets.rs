@@ -1,9 +1,9 @@
 //! Secrets of tenants: their rows, the tasks that name them, and the formats.
 
 use grey_core::{
-    AUTOMATION_LEVEL, Abilities, Answer, Command, Entry, FinishSecretsKey, LockSecrets, ReencryptSecrets,
-    ReencryptedSecret, Rejection, RemoveSecret, ReplaceSecretsKey, SECRETS_LEVEL, SealedSecret, SetSecret,
-    State, TaskId, TaskOptions, TaskSecrets, TaskSpec, TenantId, apply, limits, plan,
+    Abilities, Answer, Command, Entry, FinishSecretsKey, LockSecrets, ReencryptSecrets, ReencryptedSecret,
+    Rejection, RemoveSecret, ReplaceSecretsKey, SealedSecret, SetSecret, State, TaskId, TaskOptions,
+    TaskSecrets, TaskSpec, TenantId, apply, limits, plan,
 };
 use grey_proof::Digest;
 
@@ -175,7 +175,7 @@ fn secrets_need_their_feature_level() {
     let secret = sealed(&state, TENANT, "A", KEY);
     let body = SetSecret { tenant: TENANT, name: "A".to_owned(), secret };
     let entry = Entry { time_ms: 0, command: Command::SetSecret(Box::new(body)) }.encode().unwrap();
-    let refused = Rejection::FeatureLevel { needed: SECRETS_LEVEL, in_force: 3 };
+    let refused = Rejection::FeatureLevel { needed: 18, in_force: 3 };
     assert_eq!(apply(&mut state, 1, 2, &entry).unwrap().answer, Err(refused));
 }
 
@@ -308,7 +308,7 @@ fn published_bytes_of_a_replacement_stay_the_same() {
     );
     let rows: std::collections::BTreeMap<_, _> = state.all_rows().into_iter().collect();
     assert_eq!(hex(&rows[&[&[51, 0, 0, 0, 0][..], b"next"].concat()]), format!("00{key}000000"));
-    assert_eq!(AUTOMATION_LEVEL, 0x13);
+    assert_eq!(19, 0x13);
 }
 
 fn hex(bytes: &[u8]) -> String {

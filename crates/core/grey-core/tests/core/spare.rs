@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use grey_core::{
     AdmitNode, Command, CreateJoinToken, EnrolFounder, Entry, ForgetNode, JoinTokenRow, LoadError, Meta,
-    NodeRole, NodeStanding, Recover, RecoverySource, Rejection, SPARE_LEVEL, SetNodeStanding, SetSpare,
-    State, TokenRole, TokenRow,
+    NodeRole, NodeStanding, Recover, RecoverySource, Rejection, SetNodeStanding, SetSpare, State, TokenRole,
+    TokenRow,
 };
 use grey_proof::Digest;
 
@@ -90,7 +90,7 @@ fn invalid_spare_command_is_refused_and_changes_nothing() {
     }
     let mut earlier = with_servers(founded().0);
     let refused = applied(&mut earlier, set(3, true, None)).answer;
-    assert!(matches!(refused, Err(Rejection::FeatureLevel { needed: SPARE_LEVEL, .. })), "{refused:?}");
+    assert!(matches!(refused, Err(Rejection::FeatureLevel { needed: 9, .. })), "{refused:?}");
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn spare_encoding_is_stable_and_needs_its_feature_level() {
     };
     assert!(load(&rows).unwrap() == state);
     let mut meta: Meta = postcard::from_bytes(&rows[&vec![1]]).unwrap();
-    meta.feature_level = SPARE_LEVEL - 1;
+    meta.feature_level = 8;
     rows.insert(vec![1], postcard::to_allocvec(&meta).unwrap());
     let refused = load(&rows).err().unwrap();
     assert!(

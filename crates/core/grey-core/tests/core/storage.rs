@@ -5,8 +5,8 @@ mod uploads;
 use grey_core::{
     Answer, BlobReference, Command, Content, DeleteContent, DeleteFields, Entry, Epoch, FlowSubmission,
     JobId, OutputFile, QuotaResource, RaiseFeatureLevel, RecordUpload, Rejection, ReleaseStorage, Resources,
-    Retained, STORAGE_LEVEL, SetResourceQuota, SetRetention, Source, StageInput, StageSubmission, State,
-    StoredBytes, Submit, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, apply, plan,
+    Retained, SetResourceQuota, SetRetention, Source, StageInput, StageSubmission, State, StoredBytes,
+    Submit, TaskId, TaskRange, TaskSpec, TenantId, WorkerId, apply, plan,
 };
 
 use crate::support::{
@@ -438,7 +438,7 @@ fn shorter_retention_waits_for_its_plan_and_can_be_undone() {
 #[test]
 fn content_is_charged_from_its_feature_level_on() {
     let (mut state, _) = founded();
-    for level in state.feature_level() + 1..STORAGE_LEVEL {
+    for level in state.feature_level() + 1..13 {
         applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     applied(&mut state, register(1, 1, 64, Vec::new())).answer.unwrap();
@@ -446,11 +446,11 @@ fn content_is_charged_from_its_feature_level_on() {
     let early = Entry { time_ms: 0, command: retention(DAY_MS, DAY_MS, DAY_MS) };
     let index = state.applied_index() + 1;
     let refused = apply(&mut state, 1, index, &early.encode().unwrap()).unwrap().answer;
-    assert!(matches!(refused, Err(Rejection::FeatureLevel { needed: STORAGE_LEVEL, .. })), "{refused:?}");
+    assert!(matches!(refused, Err(Rejection::FeatureLevel { needed: 13, .. })), "{refused:?}");
     place(&mut state);
     end(&mut state, 1, 9_000, 800);
     assert_eq!(state.stored_by(TENANT).total(), 0);
-    applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(STORAGE_LEVEL))).answer.unwrap();
+    applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(13))).answer.unwrap();
     end(&mut state, 2, 9_000, 800);
     assert_eq!(state.stored_by(TENANT), StoredBytes { logs: 9_000, results: 800, inputs: 0 });
 }

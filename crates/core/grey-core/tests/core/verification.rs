@@ -5,8 +5,8 @@ mod sampling;
 use grey_core::{
     AbandonVerification, Answer, Applied, Command, Content, Effect, Entry, Epoch, EventKind, JobId,
     LoseWorker, Outcome, RaiseFeatureLevel, Rejection, ReleaseStorage, Retained, SetRetention,
-    StartVerification, State, TaskId, TaskOptions, TaskRange, TaskSpec, TenantId, VERIFICATION_LEVEL,
-    Verdict, VerdictCounts, VerifyTask, WorkerId, apply, limits, plan,
+    StartVerification, State, TaskId, TaskOptions, TaskRange, TaskSpec, TenantId, Verdict, VerdictCounts,
+    VerifyTask, WorkerId, apply, limits, plan,
 };
 use grey_proof::Digest;
 
@@ -272,7 +272,7 @@ fn re_executions_are_started_once_and_under_quota_of_tenant() {
 
 #[test]
 fn verified_tasks_of_released_levels_count_from_submission_until_records_expire() {
-    let mut state = cluster_at(grey_core::TRUST_LEVEL - 1, 2);
+    let mut state = cluster_at(35, 2);
     let most = u32::try_from(limits::TENANT_VERIFICATIONS).unwrap();
     let times_ms = Retained::ALL.map(|retained| (retained, 86_400_000));
     applied(&mut state, Command::SetRetention(SetRetention { times_ms: times_ms.into() })).answer.unwrap();
@@ -320,15 +320,12 @@ fn verification_survives_checkpoint() {
 #[test]
 fn verification_is_refused_below_its_feature_level() {
     let (mut state, _) = founded();
-    for level in state.feature_level() + 1..VERIFICATION_LEVEL {
+    for level in state.feature_level() + 1..14 {
         applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level))).answer.unwrap();
     }
     for command in [Command::VerifyTask(request(1)), Command::Submit(submit(vec![(verified("a"), 1)]))] {
         let answer = applied(&mut state, command).answer;
-        assert!(
-            matches!(answer, Err(Rejection::FeatureLevel { needed: VERIFICATION_LEVEL, .. })),
-            "{answer:?}"
-        );
+        assert!(matches!(answer, Err(Rejection::FeatureLevel { needed: 14, .. })), "{answer:?}");
     }
 }
 
@@ -344,7 +341,7 @@ fn verification_commands_keep_their_encoding() {
         let entry = Entry { time_ms: 7, command };
         let bytes = entry.encode().unwrap();
         assert_eq!(Entry::decode(&bytes).unwrap(), entry);
-        assert_eq!(grey_core::level_of_entry(&bytes), Some(VERIFICATION_LEVEL));
+        assert_eq!(grey_core::level_of_entry(&bytes), Some(14));
         let mut longer = bytes.clone();
         longer.push(0);
         assert!(apply(&mut cluster(1), 1, 99, &longer).unwrap().answer.is_err());

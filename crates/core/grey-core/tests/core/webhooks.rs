@@ -1,9 +1,8 @@
 //! Webhooks: their URLs, their rows from the end of a job to the outcome, and the formats.
 
 use grey_core::{
-    AUTOMATION_LEVEL, Answer, Cancel, Command, Entry, JobId, JobWebhook, RecordWebhooks, Rejection,
-    SetSecret, State, Target, TaskOptions, TaskSpec, TenantId, WebhookOutcome, WebhookResult, WebhookState,
-    WebhookUrl, limits,
+    Answer, Cancel, Command, Entry, JobId, JobWebhook, RecordWebhooks, Rejection, SetSecret, State, Target,
+    TaskOptions, TaskSpec, TenantId, WebhookOutcome, WebhookResult, WebhookState, WebhookUrl, limits,
 };
 
 use crate::support::{TENANT, applied, founded_at_newest, sealed, spec, submit};
@@ -180,7 +179,7 @@ fn published_bytes_stay_the_same() {
         },
     ];
     let command = Command::RecordWebhooks(RecordWebhooks { results });
-    assert_eq!(command.feature_level(), AUTOMATION_LEVEL);
+    assert_eq!(command.feature_level(), 19);
     let bytes = Entry { time_ms: 0x01020304, command: command.clone() }.encode().unwrap();
     assert_eq!(hex(&bytes), "130046000403020100000000020103000203010162".to_owned() + "0104");
     applied(&mut state, command).answer.unwrap();

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use grey_blob::BlobStore;
 use grey_core::{
-    Command, EnrolFounder, NodeRole, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL, SetNodeVersion,
+    Command, EnrolFounder, NodeRole, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL, OLDEST_SERVED_LEVEL,
+    SetNodeVersion,
 };
 use grey_node::attestation::PlatformSources;
 use grey_node::attestation::measurement::Measurement;
@@ -29,6 +30,7 @@ use grey_proof::Digest;
 use grey_replica::{LinkOptions, MonitorOptions, ServerOptions};
 use grey_server::backup::ClusterSnapshots;
 use grey_server::catch_up::{Backfiller, catch_up, initial_sync};
+use grey_server::leader::raise::raise_to_served;
 use grey_server::leader::transfer::hand_over;
 use grey_server::messages::{Message, ProposalOutcome};
 use grey_server::node::{Node, NodeKind, NodeOptions, ServerParts};
@@ -83,6 +85,17 @@ pub(super) fn must_be_free(address: SocketAddr, flag: &'static str) -> Result<()
             Err(NodeError::AddressInUse { address: address.to_string(), flag })
         }
         // The listener itself reports other errors.
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a limit at which the cluster could never do work.
+fn check_level_limit(limit: Option<u16>) -> Result<(), NodeError> {
+    match limit {
+        Some(limit) if limit < OLDEST_SERVED_LEVEL => Err(NodeError::Config(format!(
+            "`feature_level_limit` is {limit}, but this release only replays levels below {OLDEST_SERVED_LEVEL}; \
+             write {OLDEST_SERVED_LEVEL} or more, or remove it"
+        ))),
         _ => Ok(()),
     }
 }
@@ -153,6 +166,7 @@ pub fn run_server(
 ) -> Result<(), NodeError> {
     crate::startup::signals::exit_until_started()?;
     config.retention.check()?;
+    check_level_limit(config.feature_level_limit)?;
     grey_exec::raise_descriptors();
     let directory = config.data_dir.as_path();
     let _lock = lock_after_predecessor(directory)?;
@@ -317,7 +331,6 @@ async fn serve(
             bucket: orders.bucket,
             issuing: issuing.clone(),
             remote_logs: remote_logs.clone(),
-            client_trust: client_trust.clone(),
         })),
     };
     let (node, _metrics) = start_node(threads, options, Vec::new()).await?;
@@ -330,13 +343,17 @@ async fn serve(
     // A wrong setting above must not interrupt the founding, which happens only once.
     let (founding, founded) = start_founding(config, cluster, threads)?;
     // The history thread ends only after these tasks are aborted below. An early return would skip that.
-    let history_users = start_history_users(&node, threads, &link, orders.snapshots, orders.disk);
+    let mut history_users = start_history_users(&node, threads, &link, orders.snapshots, orders.disk);
+    history_users.push(start_raise(config, node.clone(), founded.clone()));
+    let is_first_start = threads.is_first_start;
     spawn_task("issue", issuing.follow(threads.role.clone()));
     let (stop, stopping) = watch::channel(false);
     let listens = listen(listener, tls, node_plane, client_plane, connections.clone(), stopping);
     let listens = spawn_task("listen", async move {
-        // The sender is only ever dropped.
-        let _ = founded.await;
+        // Connections wait in the listener's queue, or their requests would meet an early feature level.
+        if is_first_start {
+            founded.ended().await;
+        }
         listens.await
     });
     on_ready(&ServerReady {
@@ -474,15 +491,34 @@ async fn listener_tls(
     Ok(ListenerTls { nodes: Arc::new(for_nodes), clients: Arc::new(client_plane_config(for_clients)?) })
 }
 
-/// Founds the cluster if this is its first server. The channel closes when the server may accept connections. Until
-/// then they wait in the listener's queue, or their requests would meet an early feature level.
+/// Tells when this server is no longer founding its cluster.
+#[derive(Clone)]
+struct FoundingEnd(watch::Receiver<()>);
+
+impl FoundingEnd {
+    async fn ended(mut self) {
+        // The sender is only ever dropped.
+        let _ = self.0.changed().await;
+    }
+}
+
+/// Raises a cluster of an earlier release. A new one raises itself while it is founded, and needs no copy.
+fn start_raise(config: &ServerConfig, node: Arc<Node>, founded: FoundingEnd) -> JoinHandle<()> {
+    let understands = own_version(config.feature_level_limit).understands;
+    spawn_task("raise", async move {
+        founded.ended().await;
+        raise_to_served(node, understands).await;
+    })
+}
+
+/// Founds the cluster if this is its first server.
 fn start_founding(
     config: &ServerConfig,
     cluster: Digest,
     threads: &ServerThreads,
-) -> Result<(Option<JoinHandle<()>>, oneshot::Receiver<()>), NodeError> {
-    let (founding_ended, founded) = oneshot::channel();
-    let founding_ended = threads.is_first_start.then_some(founding_ended);
+) -> Result<(Option<JoinHandle<()>>, FoundingEnd), NodeError> {
+    let (founding_ended, founded) = watch::channel(());
+    let founded = FoundingEnd(founded);
     let Some(founding) = Founding::read(&config.data_dir)? else { return Ok((None, founded)) };
     let (control, role, membership) =
         (threads.control.clone(), threads.role.clone(), threads.membership.clone());

@@ -28,6 +28,7 @@ use grey_node::error::NodeError;
 use grey_node::format::{check_format, check_local_directory};
 use grey_node::traces::SpanSource;
 use grey_replica::ServerOptions;
+use grey_server::leader::raise::{Obstacle, is_served};
 use grey_server::messages::{Message, ProposalOutcome};
 use grey_server::node::{LocalParts, Node, NodeKind, NodeOptions};
 use grey_server::threads::refusal_recorder::record_last_refusals;
@@ -150,14 +151,14 @@ pub fn run_local(options: &LocalOptions, on_ready: Box<dyn FnOnce(&Ready) + '_>)
     };
     let start = || start_server_threads(disk.clone(), &options.data_dir, engine_options());
     let mut threads = start()?;
-    let mut level = NEWEST_FEATURE_LEVEL;
+    let mut copied = Ok(());
     if let Some(in_force) = runtime.block_on(level_before_raise(&threads)) {
         // The level is known only once the log is applied, and the files are consistent only while they are closed.
         end(threads)?;
-        level = level_after_rollback_copy(&options.data_dir, in_force);
+        copied = copy_before_raise(&options.data_dir, in_force);
         threads = start()?;
     }
-    let served = runtime.block_on(serve(options, offered, identity, disk, &mut threads, level, on_ready));
+    let served = runtime.block_on(serve(options, offered, identity, disk, &mut threads, copied, on_ready));
     let ended = end(threads);
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
     // The error of a thread says why it has ended.
@@ -172,8 +173,8 @@ async fn level_before_raise(threads: &ServerThreads) -> Option<u16> {
     (1..NEWEST_FEATURE_LEVEL).contains(&level).then_some(level)
 }
 
-/// Copies the data, and returns the feature level to which the cluster may rise.
-fn level_after_rollback_copy(data_dir: &Path, in_force: u16) -> u16 {
+/// Copies the data. The feature level may rise only if that succeeds.
+fn copy_before_raise(data_dir: &Path, in_force: u16) -> Result<(), Obstacle> {
     match rollback_copy::keep_rollback_copy(data_dir, in_force) {
         Ok(copy) => {
             tracing::warn!(
@@ -181,7 +182,7 @@ fn level_after_rollback_copy(data_dir: &Path, in_force: u16) -> u16 {
                  that the earlier version can open; remove it when you will not go back",
                 copy.display()
             );
-            NEWEST_FEATURE_LEVEL
+            Ok(())
         }
         Err(error) => {
             tracing::warn!(
@@ -189,7 +190,7 @@ fn level_after_rollback_copy(data_dir: &Path, in_force: u16) -> u16 {
                  {error}; the next start tries again",
                 data_dir.display()
             );
-            in_force
+            Err(Obstacle::Copy(error.to_string()))
         }
     }
 }
@@ -200,7 +201,7 @@ async fn serve(
     identity: Identity,
     disk: Arc<dyn Disk>,
     threads: &mut ServerThreads,
-    feature_level: u16,
+    copied: Result<(), Obstacle>,
     on_ready: Box<dyn FnOnce(&Ready) + '_>,
 ) -> Result<(), NodeError> {
     let (socket, listener) = bind_socket(&options.data_dir)?;
@@ -216,7 +217,7 @@ async fn serve(
         None => None,
     };
     tokio::select! {
-        found = lead(threads, &identity, feature_level) => found?,
+        found = lead(threads, &identity, copied.is_ok()) => found?,
         // The thread returns its error when it is joined.
         () = threads.ended.notified() => return Ok(()),
     };
@@ -224,6 +225,9 @@ async fn serve(
     let (ask_for_loopback, requests) = mpsc::channel(1);
     let Started { node, metrics, sandbox } =
         start(options, offer, identity, disk, threads, ask_for_loopback).await?;
+    if !is_served(&node.membership()) {
+        node.raise_obstacle.set(copied.err());
+    }
     let stopping = Arc::new(Notify::new());
     let mut servers = tokio::task::JoinSet::new();
     let wait = stopping.clone();
@@ -337,6 +341,10 @@ async fn start(
     };
     let messages = threads.worker.1.take().ok_or(NodeError::ThreadEnded("worker"))?;
     threads.handles.worker = Some(start_worker(worker_options, executors, messages)?);
+    // The worker cannot register at a level that is only replayed.
+    if !is_served(&node.membership()) {
+        return Ok(Started { node, metrics, sandbox });
+    }
     // Until the worker registers, answers would show no worker, or the labels and devices of the previous start.
     match tokio::time::timeout(REGISTRATION_TIMEOUT, registered_worker(threads, incarnation)).await {
         Ok(worker) => {
@@ -364,17 +372,20 @@ async fn registered_worker(threads: &ServerThreads, incarnation: u64) -> Result<
     Err(NodeError::ThreadEnded("worker"))
 }
 
-/// Waits for leadership, founds the cluster if it is new, and raises it to `feature_level`.
-async fn lead(threads: &ServerThreads, identity: &Identity, feature_level: u16) -> Result<(), NodeError> {
+/// Waits for leadership, founds the cluster if it is new, and raises it to the newest feature level if it `may_rise`.
+async fn lead(threads: &ServerThreads, identity: &Identity, may_rise: bool) -> Result<(), NodeError> {
     let mut role = threads.role.clone();
     role.wait_for(|role| role.leads).await.map_err(|_| NodeError::ThreadEnded("control"))?;
     let founded = ask(threads, |state| state.meta().cluster.is_some()).await?;
     if !founded {
         found(threads, identity).await?;
     }
+    if !may_rise {
+        return Ok(());
+    }
     let (in_force, understood) =
         ask(threads, |state| (state.feature_level(), state.understood_by_all())).await?;
-    raise(&threads.control, in_force, understood.min(feature_level)).await
+    raise(&threads.control, in_force, understood).await
 }
 
 async fn found(threads: &ServerThreads, identity: &Identity) -> Result<(), NodeError> {

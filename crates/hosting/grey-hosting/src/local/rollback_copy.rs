@@ -6,39 +6,19 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use grey_server::backup::keep_copy_of_level;
+
 /// Files that belong to the running process, and not to the data.
 const LEFT_OUT: [&str; 4] = ["lock", grey_store::HOST_FILE, "reserve", "grey.log"];
 /// The only folder with data. The others are caches and work directories.
 const BLOBS: &str = "blobs";
 
-/// Copies the data into a folder of the directory, which is itself a data directory. No store may be open. The folder
-/// appears only when it is complete, and replaces an earlier one of the same level.
+/// Copies the data into a folder of the directory, which is itself a data directory. No store may be open.
 pub(crate) fn keep_rollback_copy(data_dir: &Path, in_force: u16) -> io::Result<PathBuf> {
-    // The level rises in steps, and a crash can end them halfway. With the last level in its name, the copy of the next
-    // start would replace the only one that the earlier version can open.
-    let copy = data_dir.join(format!("before-level-{}", in_force + 1));
-    let part = copy.with_extension("part");
-    let copied = remove(&part).and_then(|()| copy_data(data_dir, &part)).and_then(|()| {
-        remove(&copy)?;
-        fs::rename(&part, &copy)?;
-        File::open(data_dir)?.sync_all()
-    });
-    if copied.is_err() {
-        // The disk is probably full, and the cluster needs the space.
-        drop(remove(&part));
-    }
-    copied.map(|()| copy)
-}
-
-fn remove(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
+    keep_copy_of_level(data_dir, in_force, |folder| copy_data(data_dir, folder))
 }
 
 fn copy_data(from: &Path, to: &Path) -> io::Result<()> {
-    DirBuilder::new().mode(0o700).create(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -48,7 +28,7 @@ fn copy_data(from: &Path, to: &Path) -> io::Result<()> {
             copy_file(&entry.path(), &to.join(name))?;
         }
     }
-    File::open(to)?.sync_all()
+    Ok(())
 }
 
 fn copy_file(from: &Path, to: &Path) -> io::Result<()> {

@@ -31,10 +31,6 @@ struct Answer {
     /// The offset that was asked for.
     asked: u64,
     begun: Instant,
-    /// The offset of its next byte. An earlier version begins at 0.
-    position: u64,
-    /// Whether the server has confirmed that it sends a range.
-    is_range: bool,
 }
 
 pub(crate) struct Download<'a> {
@@ -51,8 +47,6 @@ pub(crate) struct Download<'a> {
     /// Earlier results with a wrong digest. After one, a single server sends everything, a different one each time.
     mismatches: u64,
     sources: Vec<ServerPlace>,
-    /// Servers of an earlier version, which are the last resort in the middle of a blob.
-    without_ranges: Vec<u64>,
     /// The failures since the last progress.
     failures: Failures,
 }
@@ -70,7 +64,6 @@ impl<'a> Download<'a> {
             first: None,
             mismatches: 0,
             sources: Vec::new(),
-            without_ranges: Vec::new(),
             failures: Failures::default(),
         }
     }
@@ -117,8 +110,7 @@ impl<'a> Download<'a> {
     /// Ends the answer of a slow server, so that another one sends the rest of its stripe.
     fn unless_slow(&self, answer: Answer) -> Option<Answer> {
         let (bytes, took) = (self.offset - answer.asked, answer.begun.elapsed());
-        let is_measurable =
-            answer.is_range && self.mismatches == 0 && (bytes >= SMALL_BYTES || took >= SLOW_AFTER);
+        let is_measurable = self.mismatches == 0 && (bytes >= SMALL_BYTES || took >= SLOW_AFTER);
         let is_slow = is_measurable && self.servers.responsive.measured(answer.place.number, bytes, took);
         (!is_slow).then_some(answer)
     }
@@ -140,10 +132,7 @@ impl<'a> Download<'a> {
     async fn ask(&mut self) -> Result<Answer, Failures> {
         loop {
             let all = self.servers.others(self.own);
-            let untried = all.iter().filter(|place| !self.failures.has(place)).cloned();
-            let (earlier, current): (Vec<_>, Vec<_>) =
-                untried.partition(|place| self.offset > 0 && self.without_ranges.contains(&place.number));
-            let mut untried = if current.is_empty() { earlier } else { current };
+            let mut untried: Vec<_> = all.iter().filter(|place| !self.failures.has(place)).cloned().collect();
             let (turn, length) = self.stripe(all.len() as u64);
             let Some(place) = self.servers.take_turn(&mut untried, turn).await else {
                 return Err(core::mem::take(&mut self.failures));
@@ -159,14 +148,7 @@ impl<'a> Download<'a> {
                         self.sources.push(place.clone());
                     }
                     let pieces = answer.into_inner();
-                    return Ok(Answer {
-                        place,
-                        pieces,
-                        asked: self.offset,
-                        begun: Instant::now(),
-                        position: 0,
-                        is_range: false,
-                    });
+                    return Ok(Answer { place, pieces, asked: self.offset, begun: Instant::now() });
                 }
                 Err(failure) => {
                     servers.note(&place, &failure, &self.progress);
@@ -176,29 +158,19 @@ impl<'a> Download<'a> {
         }
     }
 
-    /// The next new bytes of an answer.
+    /// The next bytes of an answer.
     async fn read(&mut self, answer: &mut Answer) -> Result<Option<Bytes>, Failure> {
         while let Some(BlobPiece { data, size_bytes, .. }) =
             within(NEXT_PIECE, answer.pieces.message()).await?
         {
             RECEIVED.count(&data);
-            if size_bytes.is_some() {
-                (self.size_bytes, answer.position, answer.is_range) = (size_bytes, self.offset, true);
-            } else if !answer.is_range && !self.without_ranges.contains(&answer.place.number) {
-                self.without_ranges.push(answer.place.number);
-                if self.offset > 0 {
-                    return Ok(None);
-                }
-            }
-            let known = self.offset.saturating_sub(answer.position);
-            answer.position += data.len() as u64;
-            if known < data.len() as u64 {
-                return Ok(Some(data.slice(known as usize..)));
+            // The first piece has the length of the blob.
+            self.size_bytes = size_bytes.or(self.size_bytes);
+            if !data.is_empty() {
+                return Ok(Some(data));
             }
         }
-        if !answer.is_range {
-            self.size_bytes = Some(answer.position);
-        } else if self.offset == answer.asked && Some(self.offset) < self.size_bytes {
+        if self.offset == answer.asked && self.size_bytes.is_none_or(|size_bytes| self.offset < size_bytes) {
             return Err(Fault::Link.because("the answer ended before its first byte"));
         }
         Ok(None)

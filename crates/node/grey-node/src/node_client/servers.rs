@@ -291,25 +291,22 @@ impl Servers {
         answer.hashes.into_iter().map(hash).collect()
     }
 
-    /// Has a server store or find receipts. An earlier version has none, and none are needed while it is a member.
+    /// Has a server store or find receipts.
     pub async fn receipts(&self, place: &ServerPlace, request: ReceiptsRequest) -> io::Result<ReceiptsReply> {
-        let (mut client, missing) = (self.to(place).await?, request.find.clone());
+        let mut client = self.to(place).await?;
         let mut kind = io::ErrorKind::Other;
         let asked = async {
-            client.receipts(request).await.or_else(|status| match status.code() {
-                tonic::Code::Unimplemented => Ok(tonic::Response::new(ReceiptsReply { missing })),
-                tonic::Code::ResourceExhausted => {
-                    kind = io::ErrorKind::StorageFull;
-                    Err(status)
-                }
-                _ => Err(status),
-            })
+            let answer = client.receipts(request).await;
+            if answer.as_ref().is_err_and(|status| status.code() == tonic::Code::ResourceExhausted) {
+                kind = io::ErrorKind::StorageFull;
+            }
+            answer
         };
         let answer = self.answered(place, asked).await;
         answer.map_err(|error| io::Error::new(kind, error))
     }
 
-    /// The answer of the first server whose bucket works, or else the failures of all. An earlier version has no bucket.
+    /// The answer of the first server whose bucket works, or else the failures of all.
     async fn part_address<Asking: Future<Output = Result<tonic::Response<PartAddress>, tonic::Status>>>(
         &self,
         digest: &[u8],
@@ -322,14 +319,7 @@ impl Servers {
             let client =
                 self.reach(&place).await.inspect_err(|failure| self.note(&place, failure, &progress));
             let Ok(client) = client else { continue };
-            let asking = ask(client);
-            let asked = async {
-                asking.await.or_else(|status| match status.code() {
-                    tonic::Code::Unimplemented => Ok(tonic::Response::new(PartAddress::default())),
-                    _ => Err(status),
-                })
-            };
-            let Ok(answer) = self.answered(&place, asked).await else { continue };
+            let Ok(answer) = self.answered(&place, ask(client)).await else { continue };
             if answer.has_bucket && answer.failure.is_empty() {
                 progress.rest();
             }

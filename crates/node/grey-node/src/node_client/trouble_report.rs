@@ -23,8 +23,8 @@ pub async fn send_troubles(servers: &Servers, place: &ServerPlace, report: Repor
     };
     match timeout(SEND_TIMEOUT, sending).await.ok().flatten() {
         Some(tonic::Code::Ok) => true,
-        // The connection works, but the server is of an earlier version, or reaches no leader.
-        Some(tonic::Code::Unimplemented | tonic::Code::FailedPrecondition) => false,
+        // The connection works, but the server reaches no leader.
+        Some(tonic::Code::FailedPrecondition) => false,
         _ => {
             servers.failed(place.number);
             false

@@ -111,14 +111,8 @@ impl Upload {
     /// Makes a call without data, and returns the bytes that the server has afterwards.
     async fn probe(&self, mut client: NodePlaneClient<Channel>, offset: u64) -> Result<u64, Failure> {
         let opening = BlobPiece { transfer: self.number, offset, ..BlobPiece::default() };
-        let asked = async {
-            match client.store_blob(stream::iter([opening])).await {
-                // An earlier version misses the digest, and keeps no start.
-                Err(status) if status.code() == tonic::Code::InvalidArgument => Ok(0),
-                answer => answer.map(|answer| answer.into_inner().received_bytes),
-            }
-        };
-        within(ANSWER_TIMEOUT, asked).await
+        let answer = within(ANSWER_TIMEOUT, client.store_blob(stream::iter([opening]))).await?;
+        Ok(answer.into_inner().received_bytes)
     }
 
     /// Frees the disk space of an upload that will not end. A server that misses this does so later by itself.

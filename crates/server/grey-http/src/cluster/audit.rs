@@ -5,9 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use grey_api::{AuditList, ErrorCode, Problem};
-use grey_core::{AUDIT_LEVEL, Rejection};
 use grey_proof::{AUDIT_EXPORT_TYPE, AuditCheckpoint, AuditLine, AuditRecord, log_inclusion_path};
-use grey_request::rejected;
 use grey_server::audit::AuditRecords;
 use grey_server::node::Node;
 use grey_server::problems::unreadable;
@@ -90,10 +88,7 @@ impl ListQuery {
 
 /// The reader, once this server has every record that was committed before.
 async fn records(node: &Node) -> Result<AuditRecords, Problem> {
-    let in_force = node.control.read_with_history(|state| state.feature_level()).await?;
-    if in_force < AUDIT_LEVEL {
-        return Err(rejected(&Rejection::FeatureLevel { needed: AUDIT_LEVEL, in_force }));
-    }
+    node.control.read_with_history(|_| ()).await?;
     node.control.wait_for_missing_history().await?;
     Ok(node.audit.clone())
 }

@@ -9,14 +9,13 @@ use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::response::Response;
 use grey_api::{ErrorCode, IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus, Problem};
-use grey_core::{AUTHORITY_LEVEL, Command, Rejection, SetIssuingAuthority};
+use grey_core::{Command, SetIssuingAuthority};
 use grey_node::clock::wall_ms;
 use grey_node::credentials::{Issuing, kept};
 use grey_node::error::NodeError;
 use grey_node::random::random;
 use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
-use grey_request::rejected;
 use grey_server::audit::on_same_behalf;
 use grey_server::node::Node;
 use grey_trust::{CertifiedIssuer, from_pem, pem, request_pem};
@@ -37,27 +36,18 @@ fn issuing(node: &Node) -> Result<Arc<Issuing>, Problem> {
 
 /// Facts from a linearizable read of the state.
 struct Agreed {
-    feature_level: u16,
     follows: Option<Digest>,
     voters: Vec<u64>,
 }
 
 async fn agreed(node: &Node) -> Result<Agreed, Problem> {
-    let found = node.control.read_linearizable(|replica| {
-        let state = replica.state();
-        let current = state.issuing_authority().and_then(|row| row.current.as_ref());
-        Agreed {
-            feature_level: state.feature_level(),
-            follows: current.map(|current| current.issuer),
-            voters: replica.membership().voters,
-        }
-    });
-    let agreed = found.await?;
-    if agreed.feature_level < AUTHORITY_LEVEL {
-        let (needed, in_force) = (AUTHORITY_LEVEL, agreed.feature_level);
-        return Err(rejected(&Rejection::FeatureLevel { needed, in_force }));
-    }
-    Ok(agreed)
+    node.control
+        .read_linearizable(|replica| {
+            let state = replica.state();
+            let current = state.issuing_authority().and_then(|row| row.current.as_ref());
+            Agreed { follows: current.map(|current| current.issuer), voters: replica.membership().voters }
+        })
+        .await
 }
 
 fn failed(error: &NodeError) -> Problem {

@@ -26,7 +26,7 @@ fn servers(state: &ClusterState) -> Vec<(u64, String)> {
 
 fn checked(name: String, scan: Option<&BlobScan>, id: u64) -> CheckedServer {
     let problem = match scan {
-        None => Some("it does not answer, or runs an earlier version".to_owned()),
+        None => Some("it does not answer".to_owned()),
         Some(scan) if scan.checked < id => None,
         Some(scan) if !scan.failure.is_empty() => Some(scan.failure.clone()),
         Some(scan) => (scan.lacking > 0).then(|| format!("it cannot fetch {} file(s)", scan.lacking)),

@@ -14,6 +14,7 @@ use grey_exec::Restrictions;
 use grey_proof::Digest;
 use grey_replica::FollowerState;
 use grey_server::followers;
+use grey_server::leader::raise::is_served;
 use grey_server::node::Node;
 use grey_server::threads::refusal_recorder::record_last_refusals;
 use grey_server::views::shapes::shape_of_worker;
@@ -256,10 +257,26 @@ pub(crate) async fn remove(
     if let Some(number) = removed.server.filter(|_| removed.standing != NodeStanding::Leaving.name()) {
         must_know_all_voters(&node, &nodes).await?;
         must_keep_a_server(&nodes, removed)?;
+        if !is_served(&node.membership()) {
+            return block_until_raised(&node, removed).await;
+        }
         let serves = removed.standing == NodeStanding::Admitted.name() && !is_lost_server(removed);
         until_others_have_blobs(&node, Removed { number, name: &removed.name, serves }).await?;
     }
     set_standing(&node, &id, NodeStanding::Leaving).await
+}
+
+/// Begins the removal of a server from a cluster that has not risen yet. The others look for its files only after the
+/// raise, which this server may hold up. A blocked server does not, and can come back if they lack files.
+async fn block_until_raised(node: &Node, removed: &NodeStatus) -> Result<Response, Refusal> {
+    if removed.standing != NodeStanding::Blocked.name() {
+        set_standing(node, &removed.id, NodeStanding::Blocked).await?;
+    }
+    let detail =
+        format!("`{}` is blocked, and can be removed once the feature level has risen", removed.name);
+    let hint = "repeat the request; `grey node remove` does that by itself. `grey cluster status` shows what the cluster \
+                waits for";
+    Err(Problem::new(ErrorCode::Conflict, detail).hint(hint).retry_after_ms(500).into())
 }
 
 /// `POST /v1/nodes/{id}/force-remove`.

@@ -8,6 +8,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::response::Response;
 use grey_api::{ErrorCode, PlannedRetention, Problem, RetentionTimes};
 use grey_core::{Command, PlanRetention, Retained, SetRetention};
+use grey_node::clock::wall_ms;
 use grey_server::node::Node;
 
 use crate::reply::{Refusal, json, parse, whole};
@@ -64,7 +65,7 @@ pub(crate) async fn change(
     let command = if wanted.now || node.health.lacks_disk_space() {
         Command::SetRetention(SetRetention { times_ms })
     } else {
-        node.retention.applied.view().change(times_ms)
+        Command::PlanRetention(PlanRetention { times_ms, wall_ms: wall_ms() })
     };
     node.control.propose(command).await?;
     show(State(node)).await

@@ -27,14 +27,13 @@ pub(crate) struct Removed<'a> {
 }
 
 /// The last scan of a server; `None` if it does not answer.
-async fn scan_of(node: &Node, place: &ServerPlace, admitted: &[u64]) -> Option<BlobScan> {
+async fn scan_of(node: &Node, place: &ServerPlace) -> Option<BlobScan> {
     if place.number == node.server {
         return Some(node.blobs.census.scan());
     }
     let asked = node.blobs.servers()?.membership(place);
     let reply = tokio::time::timeout(ANSWER_TIMEOUT, asked).await.ok()?.ok()?;
-    // An earlier version cannot tell, and its cluster must remain able to change.
-    Some(reply.blob_scan.unwrap_or_else(|| BlobScan { servers: admitted.to_vec(), ..BlobScan::default() }))
+    reply.blob_scan
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -80,11 +79,9 @@ pub(crate) async fn until_others_have_blobs(node: &Node, removed: Removed<'_>) -
         if let Some(check) = check {
             node.health.request_check(check).await;
         }
-        let mut answers = join_all(staying.iter().map(|place| scan_of(node, place, &admitted))).await;
+        let mut answers = join_all(staying.iter().map(|place| scan_of(node, place))).await;
         for scan in answers.iter_mut().flatten() {
-            // Earlier versions make no checks, and tell nothing but the servers.
-            let makes_checks = scan.has_passed || scan.servers.is_empty();
-            if makes_checks && check.is_some_and(|check| scan.checked < check.id) {
+            if check.is_some_and(|check| scan.checked < check.id) {
                 *scan = BlobScan::default();
             }
         }

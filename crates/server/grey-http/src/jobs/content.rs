@@ -11,8 +11,8 @@ use files::Files;
 use futures_util::{StreamExt, stream};
 use grey_api::{ContentDeleted, ErrorCode, Problem, VERIFIES_LABEL};
 use grey_core::{
-    Cancel, Command, DeleteContent, DeleteFields, INPUTS_LEVEL, JobId, JobInfo, JobInputs, JobRecord,
-    Rejection, StoredBytes, Target, TaskId, TenantId,
+    Cancel, Command, DeleteContent, DeleteFields, JobId, JobInfo, JobInputs, JobRecord, Rejection,
+    StoredBytes, Target, TaskId, TenantId,
 };
 use grey_node::clock::wall_ms;
 use grey_request::rejected;
@@ -80,10 +80,11 @@ pub(super) async fn delete_of_job(node: &Node, job: JobId) -> Result<(JobInfo, u
     let stored = stored.plus(inputs.stored());
     let files = (&inputs, listed.with_listed(node).await?, outputs.with_listed(node).await?);
     let (_deleting, times) = claims::deleting(node, info.tenant).await;
-    let files =
-        claims::are_charged(node).then(|| Box::new(files::forget(node, (info.tenant, job), files, times)));
-    let is_shared = |inputs: &Vec<_>| !inputs.is_empty() && node.membership().feature_level >= INPUTS_LEVEL;
-    let added = DeleteFields { inputs: Some(inputs.blobs().collect()).filter(is_shared), files };
+    let files = Some(Box::new(files::forget(node, (info.tenant, job), files, times)));
+    let added = DeleteFields {
+        inputs: Some(inputs.blobs().collect()).filter(|inputs: &Vec<_>| !inputs.is_empty()),
+        files,
+    };
     let deleted_bytes = stored.total();
     let command = DeleteContent { tenant: info.tenant, job, tasks: info.tasks, ended_at_ms, stored, added };
     node.control.propose(Command::DeleteContent(command)).await?;

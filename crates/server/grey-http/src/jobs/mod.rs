@@ -29,7 +29,7 @@ use grey_api::{
     TimeoutRequest, WaitingTasks,
 };
 use grey_core::{
-    Answer, Cancel, CancelBy, ChangeTimeout, Command, JobId, LAB_LEVEL, Target, TaskId, TaskRange, TenantId,
+    Answer, Cancel, CancelBy, ChangeTimeout, Command, JobId, Target, TaskId, TaskRange, TenantId,
 };
 use grey_node::clock::wall_ms;
 use grey_server::auth::{Principal, Scope};
@@ -204,13 +204,7 @@ pub(crate) fn cancel_command(
     target: Target,
 ) -> Command {
     let cancel = Cancel { tenant, target, wall_ms: wall_ms() };
-    match node.membership().feature_level >= LAB_LEVEL {
-        true => Command::CancelBy(CancelBy {
-            cancel,
-            by: grey_server::submission::ownership::canceller(node, principal),
-        }),
-        false => Command::Cancel(cancel),
-    }
+    Command::CancelBy(CancelBy { cancel, by: grey_server::submission::ownership::canceller(node, principal) })
 }
 
 /// `POST /v1/jobs/{id}/timeout`.

@@ -8,8 +8,8 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{
-    ARRAY_PART_LEVEL, ArrayPart, Flow, FlowSubmission, GroupSubmission, ITEM_LEVEL, Items, JobId, JobInfo,
-    JobSettings, Submit, TaskId, TaskRange, TaskSpec, limits,
+    ArrayPart, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, JobSettings, Submit, TaskId,
+    TaskRange, TaskSpec, limits,
 };
 use grey_node::clock::wall_ms;
 use grey_proof::Digest;
@@ -72,9 +72,7 @@ pub(crate) async fn rerun(
         None => submit(whole(&node, id).await).await,
         Some(selected) if selected.keeps_arrays => submit(selected.again(&node, Form::Parts).await).await,
         Some(selected) => match submit(selected.again(&node, Form::Alone).await).await {
-            Err(Refusal(problem))
-                if is_too_long(&problem) && node.control.feature_level().await? >= ARRAY_PART_LEVEL =>
-            {
+            Err(Refusal(problem)) if is_too_long(&problem) => {
                 submit(selected.again(&node, Form::Parts).await).await
             }
             other => other,
@@ -182,9 +180,7 @@ impl Selected {
             .flow
             .as_ref()
             .map(|flow| flow::again(flow, &self.tasks, (&groups.firsts, &mut groups.submitted), form));
-        if node.control.feature_level().await? >= ITEM_LEVEL {
-            self.omitted.mark(&mut groups.submitted);
-        }
+        self.omitted.mark(&mut groups.submitted);
         Ok((head.info, groups.submitted, flow.unwrap_or_default()))
     }
 
@@ -192,9 +188,7 @@ impl Selected {
         let limit = limits::BATCH_TASKS as u64;
         if count(&self.tasks) > limit {
             let detail = format!("the request selects more than {limit} tasks of {}", self.id);
-            let hint =
-                format!("{FEWER_TASKS}; `grey cluster upgrade` to level {ARRAY_PART_LEVEL} allows more");
-            return Err(Refusal(Problem::new(ErrorCode::OutOfBounds, detail).limit(limit).hint(hint)));
+            return Err(Refusal(Problem::new(ErrorCode::OutOfBounds, detail).limit(limit).hint(FEWER_TASKS)));
         }
         let tasks: Vec<_> = self.tasks.iter().flat_map(|range| range.tasks()).collect();
         for page in tasks.chunks(PAGE_TASKS as usize) {

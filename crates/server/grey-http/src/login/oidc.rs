@@ -80,9 +80,7 @@ pub(crate) async fn exchange(
         issuer: provider.config.issuer.clone(),
         subject: identity.subject,
         nonce: identity.nonce,
-        added: grey_core::LoginFields {
-            login: identity.login.filter(|_| membership.feature_level >= grey_core::SITE_LEVEL),
-        },
+        added: grey_core::LoginFields { login: identity.login },
     };
     let created = node.control.propose(Command::CreateLoginToken(Box::new(command))).await;
     created.map_err(|problem| tokens::not_created(problem, "log in again"))?;

@@ -8,9 +8,7 @@ use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::response::Response;
 use grey_api::{ErrorCode, Problem, RootLoginRequest, TokenCreated};
-use grey_core::{
-    AUTOMATION_LEVEL, Command, CreateLoginToken, CreateToken, LoginNonce, TokenRole, TokenRow, limits,
-};
+use grey_core::{Command, CreateLoginToken, LoginNonce, TokenRole, TokenRow, limits};
 use grey_node::clock::wall_ms;
 use grey_server::audit::as_actor;
 use grey_server::auth::person::ROOT_KEY_ACTOR;
@@ -55,20 +53,14 @@ pub(crate) async fn exchange(
         created_wall_ms,
         created_by: ROOT_KEY_ACTOR.to_owned(),
     };
-    let level = node.control.read_linearizable(|replica| replica.state().feature_level()).await?;
-    // Only an operator can raise the level, so the login works without the nonce, too.
-    let command = if level < AUTOMATION_LEVEL {
-        Command::CreateToken(CreateToken::new(row.clone()))
-    } else {
-        let expires_wall_ms = request.time_ms.saturating_add(MAX_AGE_MS + 1);
-        Command::CreateLoginToken(Box::new(CreateLoginToken {
-            added: Default::default(),
-            token: row.clone(),
-            issuer: ROOT_KEY_ACTOR.to_owned(),
-            subject: cluster.to_string(),
-            nonce: Some(LoginNonce { digest: request.digest(), expires_wall_ms }),
-        }))
-    };
+    let expires_wall_ms = request.time_ms.saturating_add(MAX_AGE_MS + 1);
+    let command = Command::CreateLoginToken(Box::new(CreateLoginToken {
+        added: Default::default(),
+        token: row.clone(),
+        issuer: ROOT_KEY_ACTOR.to_owned(),
+        subject: cluster.to_string(),
+        nonce: Some(LoginNonce { digest: request.digest(), expires_wall_ms }),
+    }));
     let created = as_actor(ROOT_KEY_ACTOR, node.control.propose(command)).await;
     created.map_err(|problem| tokens::not_created(problem, "repeat the command"))?;
     tracing::warn!(name = row.name, "the root key has created an operator's token");

@@ -1,5 +1,6 @@
 //! Middleware that checks every request before its handler runs.
 
+mod before_raise;
 pub(crate) mod drain_body;
 mod former_leader;
 pub(crate) mod forward;
@@ -295,7 +296,7 @@ async fn answer_here(state: &MiddlewareState, mut request: Request, next: Next) 
     let admitted = match admitted {
         Ok(endpoint) => {
             let owns = must_own(&state.node, &mut principal, endpoint, &facts).await;
-            owns.map(|()| endpoint)
+            owns.and_then(|()| before_raise::allow(&state.node, endpoint, &facts.method)).map(|()| endpoint)
         }
         Err(problem) => Err(problem),
     };

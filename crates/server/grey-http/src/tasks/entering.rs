@@ -6,8 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{ErrorCode, ExecFrame, ExecFrames, Problem};
 use grey_core::{
-    Ability, AttemptId, Command, ENTERING_LEVEL, ExecEvent, ForbiddenBy, Phase, RecordExec, State, TaskId,
-    TenantId,
+    Ability, AttemptId, Command, ExecEvent, ForbiddenBy, Phase, RecordExec, State, TaskId, TenantId,
 };
 use grey_node::attempts::programs::{MARK_PORT, NOT_MARKED, attend};
 use grey_node::spawn::spawn_future;
@@ -81,15 +80,14 @@ fn target(state: &State, task: TaskId, way: Ability, caller: &Caller) -> Option<
     if way == Ability::Channel {
         let refusal = spec.options.channel.is_none().then(|| {
             Problem::new(ErrorCode::Conflict, format!("task {task} has no channel"))
-                .hint(format!("submit it with `channel`, to a cluster at feature level {ENTERING_LEVEL}"))
+                .hint("submit it with `channel`")
         });
         return Some(Target { held, tenant, refusal, unmarked: Vec::new() });
     }
     let name = &state.tenants().get(&tenant)?.name;
     let refusal = state.entering_forbidden_by(task).map(|by| forbidden(task, by, name));
     let mut unmarked = Vec::new();
-    if spec.options.gang.is_some() && state.meta().feature_level >= ENTERING_LEVEL && !state.is_entered(task)
-    {
+    if spec.options.gang.is_some() && !state.is_entered(task) {
         unmarked.extend(group.tasks.tasks());
     }
     Some(Target { held, tenant, refusal, unmarked })

@@ -9,7 +9,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, Query, State};
 use axum::response::Response;
 use grey_api::{ErrorCode, Problem, VerifyRequest};
-use grey_core::{Command, EventKind, Outcome, TRUST_LEVEL, TaskId, VerifyFields, VerifyTask, limits};
+use grey_core::{Command, EventKind, Outcome, TaskId, VerifyFields, VerifyTask, limits};
 use grey_server::auth::person::Caller;
 use grey_server::auth::{Principal, Scope};
 use grey_server::history::reports::LastReport;
@@ -56,10 +56,7 @@ async fn request(
     must_have_workers(node, "workers", (facts.info.tenant, &facts.spec), except, reexecutions.into()).await?;
     // The cache hit of a task with `verify` counts without a verdict of its own.
     let of_hit = about.origin.and(facts.spec.options.reexecutions).map(|_| grey_core::Verdict::Reproduced);
-    let added = match node.membership().feature_level >= TRUST_LEVEL {
-        true => VerifyFields { facts: Some(about), earlier: counted(node, task)?.or(of_hit) },
-        false => VerifyFields::default(),
-    };
+    let added = VerifyFields { facts: Some(about), earlier: counted(node, task)?.or(of_hit) };
     Ok(VerifyTask {
         tenant: facts.info.tenant,
         submitter,

@@ -162,7 +162,7 @@ pub(crate) async fn create(
     let has_quota = !request.quota.is_empty();
     let quota = Change::of(request.quota)?;
     if has_quota {
-        quota.check(node.control.feature_level().await?)?;
+        quota.check()?;
     }
     let name = request.name.clone();
     let weight_milli = quota.weight_milli().unwrap_or(request.weight_milli);
@@ -190,7 +190,7 @@ pub(crate) async fn change_quota(
 ) -> Result<Response, Refusal> {
     let change = Change::of(parse(&whole(body)?, "the quota")?)?;
     let tenant = id_of(&node, &principal, &name)?;
-    change.check(node.control.feature_level().await?)?;
+    change.check()?;
     change.propose(&node, tenant).await?;
     json(&named(&node, &principal, &name).await?)
 }

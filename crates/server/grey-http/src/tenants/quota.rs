@@ -12,8 +12,8 @@ use grey_api::{
     SubmissionRate, TenantQuota,
 };
 use grey_core::{
-    Command, QuotaResource, RateLimit, Rejection, ResourceQuota, SetQuotaCaps, SetResourceQuota,
-    SetTenantQuota, State as Replicated, Tenant, TenantId, limits,
+    Command, QuotaResource, RateLimit, ResourceQuota, SetQuotaCaps, SetResourceQuota, SetTenantQuota,
+    State as Replicated, Tenant, TenantId, limits,
 };
 use grey_request::rejected;
 use grey_server::node::Node;
@@ -173,18 +173,12 @@ impl Change {
     }
 
     /// Checks the values before the first command changes anything.
-    pub(crate) fn check(&self, feature_level: u16) -> Result<(), Refusal> {
+    pub(crate) fn check(&self) -> Result<(), Refusal> {
         let tenant = TenantId(1);
         let Change { weight_milli, queued_tasks, rate, .. } = *self;
         let others = SetTenantQuota { tenant, weight_milli, queued_tasks, rate }.check();
         let held = SetResourceQuota { tenant: Some(tenant), limits: self.held.clone() };
-        others.and(held.check()).map_err(|wrong| Refusal(rejected(&wrong)))?;
-        let needed = held.feature_level();
-        if !self.held.is_empty() && feature_level < needed {
-            let in_force = feature_level;
-            return Err(Refusal(rejected(&Rejection::FeatureLevel { needed, in_force })));
-        }
-        Ok(())
+        others.and(held.check()).map_err(|wrong| Refusal(rejected(&wrong)))
     }
 
     /// Proposes the change.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use grey_core::{
-    Bootstrap, Command, GroupSubmission, IdempotencyKey, NodeVersion, RateLimit, Resources, Submit,
-    TaskDefaults, TaskSpec, TenantId, TenantRecord,
+    Bootstrap, Command, GroupSubmission, IdempotencyKey, NodeVersion, OLDEST_SERVED_LEVEL, RaiseFeatureLevel,
+    RateLimit, Resources, Submit, TaskDefaults, TaskSpec, TenantId, TenantRecord,
 };
 use grey_health::{AdmissionPolicyOptions, Amount, CapacityOptions, Class, Level, RefusalCode, ShedOptions};
 use grey_proof::Digest;
@@ -144,6 +144,11 @@ impl Cluster {
         let found = Command::Bootstrap(Bootstrap { cluster: Digest::of(b"c"), wall_ms: 1, tenants });
         cluster.propose(leader, found);
         cluster.elapse(200);
+        for level in cluster.nodes[leader].server.state().feature_level() + 1..=OLDEST_SERVED_LEVEL {
+            cluster.propose(leader, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
+            cluster.elapse(50);
+        }
+
         cluster
     }
 

@@ -1,6 +1,6 @@
 //! Elections, durability and membership of a cluster of replicas.
 
-use grey_core::Answer;
+use grey_core::{Answer, Command};
 use grey_replica::{MemberChange, Membership, Recovered, ReplicaError, Ticket};
 
 use crate::replicas::{Cluster, Disk, bootstrap, forgetful, register, submit};
@@ -15,7 +15,7 @@ fn a_single_server_leads_at_once_in_term_one() {
 #[test]
 fn proposal_is_acknowledged_only_after_it_is_durable() {
     let mut cluster = Cluster::new(1);
-    cluster.propose(1, bootstrap());
+    cluster.found(1);
     cluster.servers.get_mut(&1).unwrap().hold_disk = true;
     let held = cluster.propose(1, submit(3));
     cluster.elapse(1_000);
@@ -30,7 +30,7 @@ fn proposal_is_acknowledged_only_after_it_is_durable() {
 #[test]
 fn restart_keeps_acknowledged_jobs_and_loses_unsynced_ones() {
     let mut cluster = Cluster::new(1);
-    cluster.propose(1, bootstrap());
+    cluster.found(1);
     let kept = cluster.propose(1, submit(1));
     assert!(cluster.answer(1, kept).is_some());
     let hash = cluster.replica(1).state().hash();
@@ -59,7 +59,7 @@ fn checkpoint_with_log_restores_same_state_as_log_alone() {
     checkpointed.checkpoint_bytes = 500;
     checkpointed.start(1);
     for cluster in [&mut plain, &mut checkpointed] {
-        cluster.propose(1, bootstrap());
+        cluster.found(1);
         cluster.propose(1, register());
         for count in 1..30 {
             cluster.propose(1, submit(count));
@@ -75,7 +75,7 @@ fn checkpoint_with_log_restores_same_state_as_log_alone() {
 #[test]
 fn log_is_truncated_although_every_run_is_too_short_for_a_checkpoint() {
     let mut cluster = Cluster::new(1);
-    cluster.propose(1, bootstrap());
+    cluster.found(1);
     cluster.checkpoint_bytes = 2_000;
     for count in 1..100 {
         cluster.propose(1, submit(count));
@@ -92,19 +92,34 @@ fn log_is_truncated_although_every_run_is_too_short_for_a_checkpoint() {
 #[test]
 fn the_leader_places_waiting_tasks_by_itself() {
     let mut cluster = Cluster::new(1);
-    cluster.propose(1, bootstrap());
+    cluster.found(1);
     cluster.propose(1, submit(250));
     assert_eq!(cluster.replica(1).state().live().len(), 0);
     cluster.propose(1, register());
-    assert_eq!(cluster.replica(1).state().live().len(), 100, "as many as the worker has slots");
+    assert_eq!(cluster.replica(1).state().live().len(), 11, "10 fit, and 1 is prefetched");
+}
+
+#[test]
+fn leader_takes_no_work_and_lets_no_time_pass_until_the_level_is_served() {
+    let mut cluster = Cluster::new(1);
+    cluster.propose(1, bootstrap());
+    let index = cluster.replica(1).commit_index();
+    for command in [submit(1), register(), Command::Tick] {
+        let refused = cluster.replica(1).propose(Ticket(900), command);
+        assert!(matches!(refused, Err(ReplicaError::NotRaised { .. })), "{refused:?}");
+    }
+    cluster.elapse(5_000);
+    assert_eq!((cluster.replica(1).commit_index(), cluster.replica(1).cluster_ms()), (index, 0));
+    cluster.raise(1);
+    let ticket = cluster.propose(1, submit(1));
+    assert!(matches!(cluster.answer(1, ticket), Some(Answer::Submitted { .. })));
 }
 
 #[test]
 fn three_servers_elect_one_leader_and_hold_the_same_state() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.leader();
-    let ticket = cluster.propose(leader, bootstrap());
-    assert_eq!(cluster.answer(leader, ticket), Some(Answer::Founded));
+    cluster.found(leader);
     cluster.propose(leader, register());
     cluster.propose(leader, submit(10));
     cluster.elapse(200);
@@ -127,7 +142,7 @@ fn a_follower_refuses_proposals_and_names_the_leader() {
 fn new_leader_has_acknowledged_jobs_and_pending_proposal_is_unknown() {
     let mut cluster = Cluster::new(3);
     let old = cluster.leader();
-    cluster.propose(old, bootstrap());
+    cluster.found(old);
     let kept = cluster.propose(old, submit(5));
     assert!(cluster.answer(old, kept).is_some());
 
@@ -149,7 +164,7 @@ fn new_leader_has_acknowledged_jobs_and_pending_proposal_is_unknown() {
 fn a_leader_cut_off_from_the_others_serves_no_read() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.leader();
-    cluster.propose(leader, bootstrap());
+    cluster.found(leader);
     cluster.replica(leader).read(Ticket(501)).unwrap();
     cluster.settle();
     assert!(cluster.servers[&leader].readable.contains(&501));
@@ -229,7 +244,7 @@ fn the_same_seeds_give_the_same_history() {
     let history = || {
         let mut cluster = Cluster::new(3);
         let leader = cluster.leader();
-        cluster.propose(leader, bootstrap());
+        cluster.found(leader);
         cluster.cut.insert(leader);
         let next = cluster.leader();
         let term = cluster.replica(next).term();

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use grey_core::{
-    AdmitNode, Bootstrap, Command, CreateJoinToken, EnrolFounder, JoinTokenRow, NEWEST_FEATURE_LEVEL,
-    NewNode, NodeRole, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL, RaiseFeatureLevel, SetNodeStanding,
-    SetSpare, SetTenantQuota, TenantId, Tier, TokenRole, TokenRow,
+    AdmitNode, Bootstrap, Command, CreateJoinToken, EnrolFounder, GroupSubmission, JoinTokenRow,
+    NEWEST_FEATURE_LEVEL, NewNode, NodeRole, NodeStanding, NodeVersion, OLDEST_SERVED_LEVEL,
+    RaiseFeatureLevel, SetNodeStanding, SetSpare, Tier, TokenRole, TokenRow,
 };
 use grey_proof::Digest;
 use grey_replica::{
@@ -64,6 +64,9 @@ impl TestCluster {
             created_wall_ms: 1,
             created_by: String::new(),
         };
+        for level in cluster.servers[&1].state().feature_level() + 1..=OLDEST_SERVED_LEVEL {
+            cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
+        }
         cluster.propose(Command::EnrolFounder(EnrolFounder { node: node(1), token, wall_ms: 1 }));
         cluster
     }
@@ -150,7 +153,7 @@ impl TestCluster {
         cluster.elapse(2_000);
         cluster.greet();
         cluster.elapse(1_000);
-        for level in OLDEST_FEATURE_LEVEL + 1..=NEWEST_FEATURE_LEVEL {
+        for level in OLDEST_SERVED_LEVEL + 1..=NEWEST_FEATURE_LEVEL {
             cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
         }
         for number in 4..4 + spares {
@@ -370,7 +373,7 @@ fn leadership_transfers_only_to_reachable_voter_that_caught_up() {
 fn state_keeps_reported_version_of_every_server() {
     let mut cluster = TestCluster::founded();
     cluster.admit(2);
-    cluster.earlier.insert(3, OLDEST_FEATURE_LEVEL);
+    cluster.earlier.insert(3, OLDEST_SERVED_LEVEL);
     cluster.admit(3);
     cluster.greet();
     cluster.elapse(2_000);
@@ -390,24 +393,23 @@ fn state_keeps_reported_version_of_every_server() {
 
 #[test]
 fn command_unknown_to_earlier_version_is_refused_until_upgrade() {
-    let raise = Command::RaiseFeatureLevel(RaiseFeatureLevel::to(OLDEST_FEATURE_LEVEL + 1));
-    let quota = Command::SetTenantQuota(SetTenantQuota {
-        tenant: TenantId(1),
-        weight_milli: None,
-        queued_tasks: None,
-        rate: None,
-    });
+    let raise = Command::RaiseFeatureLevel(RaiseFeatureLevel::to(OLDEST_SERVED_LEVEL + 1));
+    let mut newer = grey_fixtures::submit([]);
+    let mut spec = grey_fixtures::noop_spec();
+    spec.options.separated = Some(());
+    newer.groups = vec![GroupSubmission { spec, count: 1 }];
+    let newer = Command::Submit(newer);
     // Given: 1 server of 3 has the earlier version.
     let mut cluster = TestCluster::founded();
     cluster.admit(2);
-    cluster.earlier.insert(3, OLDEST_FEATURE_LEVEL);
+    cluster.earlier.insert(3, OLDEST_SERVED_LEVEL);
     cluster.admit(3);
     cluster.greet();
     cluster.elapse(2_000);
     let before = cluster.servers[&1].replica().commit_index();
     // When: the next level is requested, and a command that needs it. Then: neither is proposed, and all servers go on.
     cluster.propose(raise.clone());
-    cluster.propose(quota.clone());
+    cluster.propose(newer.clone());
     let refused: Vec<String> = cluster.refused.drain(..).map(|error| error.to_string()).collect();
     assert!(refused[0].contains("server-3 understands feature levels up to"), "{refused:?}");
     assert!(refused[1].contains("is needed"), "{refused:?}");
@@ -419,11 +421,11 @@ fn command_unknown_to_earlier_version_is_refused_until_upgrade() {
     cluster.greet();
     cluster.elapse(1_000);
     cluster.propose(raise);
-    cluster.propose(quota);
+    cluster.propose(newer);
     assert!(cluster.refused.is_empty(), "{:?}", cluster.refused);
     cluster.elapse(1_000);
     for server in cluster.servers.values() {
-        assert_eq!(server.state().feature_level(), OLDEST_FEATURE_LEVEL + 1);
+        assert_eq!(server.state().feature_level(), OLDEST_SERVED_LEVEL + 1);
     }
 }
 
@@ -432,10 +434,10 @@ fn server_halts_on_feature_level_that_it_does_not_understand() {
     let mut cluster = TestCluster::founded();
     cluster.greet();
     cluster.elapse(500);
-    cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(OLDEST_FEATURE_LEVEL + 1)));
+    cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(OLDEST_SERVED_LEVEL + 1)));
     // The entry is in its log when it restarts with the earlier version. As the only voter, it applies the entry at
     // once.
-    cluster.earlier.insert(1, OLDEST_FEATURE_LEVEL);
+    cluster.earlier.insert(1, OLDEST_SERVED_LEVEL);
     let log = cluster.logs[&1].clone();
     let last_index = log.0.lock().unwrap().last().unwrap().index;
     let membership = Membership { voters: vec![1], ..Membership::default() };
@@ -456,7 +458,7 @@ fn server_halts_on_feature_level_that_it_does_not_understand() {
     });
     match halted {
         Some(ReplicaError::NotUnderstood { level, understands }) => {
-            assert_eq!((level, understands), (OLDEST_FEATURE_LEVEL + 1, OLDEST_FEATURE_LEVEL));
+            assert_eq!((level, understands), (OLDEST_SERVED_LEVEL + 1, OLDEST_SERVED_LEVEL));
         }
         other => panic!("{other:?}"),
     }

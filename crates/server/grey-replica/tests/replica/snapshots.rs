@@ -4,6 +4,9 @@ use grey_replica::{Output, SnapshotLoader, Ticket};
 
 use crate::replicas::{Cluster, bootstrap, forgetful, submit};
 
+/// The first bytes of a message of the engine that names a snapshot: field 1, with the type 7.
+const NAMES_SNAPSHOT: &[u8] = &[8, 7];
+
 #[test]
 fn follower_behind_truncated_log_installs_snapshot_and_continues() {
     let mut cluster = forgetful();
@@ -30,14 +33,10 @@ fn follower_behind_truncated_log_installs_snapshot_and_continues() {
     assert!(cluster.answer(next, ticket).is_some(), "with it there is a quorum");
 }
 
-/// [`forgetful`], with servers that fetch snapshots.
+/// [`forgetful`], with a follower that has asked for a snapshot.
 fn fetching() -> (Cluster, u64) {
     let mut cluster = forgetful();
-    cluster.fetching = true;
-    for id in 1..=3 {
-        cluster.kill(id);
-        cluster.start(id);
-    }
+    cluster.holds_snapshots = true;
     let behind = 1 + cluster.leader() % 3;
     cluster.kill(behind);
     cluster.outrun();
@@ -180,13 +179,14 @@ fn requested_checkpoint_follows_the_effects_of_the_entries_that_it_covers() {
 fn snapshot_not_durable_before_kill_is_installed_again() {
     let mut cluster = forgetful();
     let behind = 1 + cluster.leader() % 3;
+    let applied = cluster.replica(behind).state().applied_index();
     cluster.kill(behind);
     cluster.outrun();
     cluster.start(behind);
     cluster.servers.get_mut(&behind).unwrap().hold_disk = true;
     cluster.elapse(2_000);
     assert_eq!(cluster.servers[&behind].installed, 0, "nothing is applied before it is durable");
-    assert!((1..30).contains(&cluster.replica(behind).state().applied_index()));
+    assert!((1..=applied).contains(&cluster.replica(behind).state().applied_index()));
     assert!(!cluster.replica(behind).request_checkpoint(), "the old state would overwrite the snapshot");
     cluster.kill(behind);
     cluster.start(behind);
@@ -202,18 +202,28 @@ fn lost_snapshot_message_is_sent_again() {
     cluster.kill(behind);
     cluster.outrun();
     cluster.start(behind);
-    // Given: the link loses the snapshot.
+    // Given: the link loses the message that names the snapshot.
+    let mut is_lost = false;
     for _ in 0..40 {
         let leader = cluster.leader();
         cluster.replica(leader).elapse(50).unwrap();
         cluster.drain(leader);
-        let large = cluster.links.iter().position(|(_, to, bytes)| *to == behind && bytes.len() > 2_000);
-        if let Some(large) = large {
-            cluster.links.remove(large);
+        let named = cluster
+            .links
+            .iter()
+            .position(|(_, to, bytes)| *to == behind && bytes.starts_with(NAMES_SNAPSHOT));
+        if let Some(named) = named {
+            cluster.links.remove(named);
+            is_lost = true;
             break;
         }
-        cluster.settle();
+        // One hop at a time, so that each message is seen on the link.
+        for (_, to, bytes) in core::mem::take(&mut cluster.links) {
+            cluster.replica(to).receive(&bytes).unwrap();
+            cluster.drain(to);
+        }
     }
+    assert!(is_lost);
     cluster.elapse(12_000);
     assert_eq!(cluster.servers[&behind].installed, 1);
     assert_eq!(cluster.hashes().len(), 1, "{:?}", cluster.hashes());

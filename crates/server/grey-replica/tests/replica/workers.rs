@@ -6,10 +6,9 @@ use std::collections::{BTreeSet, VecDeque};
 use grey_agent::{Agent, AgentOptions, Output as AgentOutput, WorkerLeaseOptions};
 use grey_core::{
     Abilities, Ability, AttemptId, AttemptResult, Bootstrap, Cancel, Command, FromWorker, GroupSubmission,
-    LoseWorker, NodeVersion, OPTIONS_LEVEL, Outcome, Presence, RaiseFeatureLevel, RegisterWorker, Report,
-    Resources, Revoked, STATEMENT_V2_LEVEL, SandboxLevel, Signer, StatementVersion, Submit, Target,
-    TaskDefaults, TaskSpec, TenantId, TenantRecord, ToWorker, Usage, UsageSource, WorkerHealth, WorkerId,
-    WorkerMessage,
+    LoseWorker, NodeVersion, OLDEST_SERVED_LEVEL, Outcome, Presence, RaiseFeatureLevel, RegisterWorker,
+    Report, Resources, Revoked, SandboxLevel, Signer, Submit, Target, TaskDefaults, TaskSpec, TenantId,
+    TenantRecord, ToWorker, Usage, UsageSource, WorkerHealth, WorkerId, WorkerMessage,
 };
 use grey_health::{AdmissionPolicyOptions, Amount, CapacityOptions, Level, RefusalCode};
 use grey_proof::{Digest, SigningKey};
@@ -47,6 +46,8 @@ struct TestCluster {
     swallow: usize,
     /// Whether attempts that the worker returns are lost on the way.
     lose_returns: bool,
+    /// The same for its requests for tolerances.
+    lose_extensions: bool,
     running: BTreeSet<AttemptId>,
     executed: Vec<AttemptId>,
     stopped: Vec<AttemptId>,
@@ -104,6 +105,7 @@ impl TestCluster {
             up: true,
             swallow: 0,
             lose_returns: false,
+            lose_extensions: false,
             running: BTreeSet::new(),
             executed: Vec::new(),
             stopped: Vec::new(),
@@ -124,6 +126,10 @@ impl TestCluster {
         let defaults = TaskDefaults { resources, timeout_ms: 1_000, output_limit_bytes: 1_000, priority: 1 };
         let tenants = vec![TenantRecord { name: "default".to_owned(), defaults }];
         cluster.propose(Command::Bootstrap(Bootstrap { cluster: Digest::of(b"c"), wall_ms: 1, tenants }));
+        for level in cluster.server.state().feature_level() + 1..=OLDEST_SERVED_LEVEL {
+            cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
+        }
+
         cluster.elapse(2_000);
         assert_eq!(cluster.presence(), Presence::Present);
         cluster
@@ -240,6 +246,7 @@ impl TestCluster {
     fn serve(&mut self, output: AgentOutput) {
         match output {
             AgentOutput::Send(FromWorker::Revoked(_)) if self.lose_returns => {}
+            AgentOutput::Send(FromWorker::Extend(_)) if self.lose_extensions => {}
             AgentOutput::Send(message) if self.up => {
                 if let FromWorker::Report(report) = &message {
                     self.reported.push(report.clone());
@@ -315,11 +322,10 @@ fn silent_worker_is_suspected_and_loses_lease_before_it_is_lost() {
     assert!(ended_ms.unwrap() <= silent_ms, "the worker stopped before it was given up");
     assert!(cluster.running.is_empty(), "nothing runs without a lease");
 
-    // When: it returns. Then: it runs the tasks again after its quarantine, under a new epoch.
+    // When: it returns. Then: it runs the tasks again, under a new epoch.
     cluster.up = true;
     cluster.elapse(1_500);
     assert_eq!(cluster.presence(), Presence::Present);
-    assert!(cluster.running.is_empty());
     cluster.elapse(30_000);
     assert_eq!(cluster.running.len(), 2);
     assert!(cluster.running.iter().all(|attempt| attempt.epoch.0 == 2));
@@ -357,9 +363,9 @@ fn lost_answer_to_report_causes_no_second_run() {
 /// A worker that has returned attempts for an idle one, and their number. The cluster has not received the answer.
 fn with_returns_that_were_lost() -> (TestCluster, usize) {
     let mut cluster = TestCluster::new();
-    cluster.submit_of(6, 1_000);
+    cluster.submit_of(3, 1_000);
     cluster.elapse(100);
-    assert_eq!((cluster.agent.held(), cluster.running.len()), (6, 2));
+    assert_eq!((cluster.agent.held(), cluster.running.len()), (3, 2));
     cluster.lose_returns = true;
     let other = SigningKey::from_seed([4; 32]).verifying_key().id();
     cluster.propose(Command::RegisterWorker(RegisterWorker {
@@ -377,7 +383,7 @@ fn with_returns_that_were_lost() -> (TestCluster, usize) {
         abilities: Abilities::default(),
     }));
     cluster.elapse(200);
-    let given_back = 6 - cluster.agent.held();
+    let given_back = 3 - cluster.agent.held();
     assert!(given_back > 0, "it was asked");
     cluster.lose_returns = false;
     (cluster, given_back)
@@ -394,13 +400,13 @@ fn lost_revoke_answer_is_requested_again_without_idle_worker() {
     // Then: the cluster receives the answer, and assigns the attempts again.
     let live = cluster.server.state().live();
     let again = live.iter().filter(|(_, live)| live.epoch.0 == 2).count();
-    assert_eq!((cluster.agent.held(), again), (6, given_back));
-    for _ in 0..6 {
+    assert_eq!((cluster.agent.held(), again), (3, given_back));
+    for _ in 0..3 {
         cluster.finish_all();
         cluster.elapse(100);
     }
     assert!(cluster.server.state().jobs().is_empty());
-    assert_eq!(cluster.executed.len(), 6, "none ran twice");
+    assert_eq!(cluster.executed.len(), 3, "none ran twice");
 }
 
 #[test]
@@ -471,6 +477,7 @@ fn attempt_revoked_during_verification_is_left_out_of_proposal() {
     let mut cluster = with_two_unchecked_reports();
     let row = cluster.server.state().workers()[&WORKER].clone();
     let first = cluster.reported.iter().find(|report| report.signed.is_some()).unwrap().finished[0].clone();
+    let leaves = cluster.server.state().meta().log.size();
     // Given: the worker returns an attempt that its own report lists as ended.
     let attempt = AttemptId { task: first.tasks.first, epoch: first.epoch };
     let taken = Revoked { worker: WORKER, incarnation: row.incarnation, attempts: vec![attempt] };
@@ -483,7 +490,7 @@ fn attempt_revoked_during_verification_is_left_out_of_proposal() {
         0,
         "no report has a leaf that nobody can prove"
     );
-    assert_eq!(cluster.server.state().meta().log.size(), 1, "only the other result was accepted");
+    assert_eq!(cluster.server.state().meta().log.size(), leaves + 1, "only the other result was accepted");
 }
 
 #[test]
@@ -584,6 +591,8 @@ fn small() -> ServerOptions {
 #[test]
 fn heartbeats_results_and_cancels_pass_while_submissions_are_refused() {
     let mut cluster = TestCluster::with(small());
+    // Each heartbeat repeats an unanswered request for a tolerance, and those proposals share the room of cancels.
+    cluster.lose_extensions = true;
     cluster.submit(2);
     cluster.elapse(200);
     assert_eq!(cluster.running.len(), 2);
@@ -689,54 +698,10 @@ fn failing_worker_is_quarantined_and_recovers_on_probation() {
 }
 
 #[test]
-fn worker_reports_task_options_once_feature_level_allows() {
-    let mut cluster = TestCluster::new();
-    cluster.submit(2);
-    cluster.elapse(200);
-    let options = |cluster: &TestCluster| cluster.server.state().workers()[&WORKER].abilities.clone();
-    assert_eq!((options(&cluster), cluster.running.len()), (Abilities::default(), 2));
-    let session = |cluster: &TestCluster| cluster.server.state().workers()[&WORKER].session;
-    let before = session(&cluster);
-    for level in cluster.server.state().feature_level() + 1..=OPTIONS_LEVEL {
-        cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
-    }
-    cluster.elapse(500);
+fn worker_reports_its_task_options_with_its_registration() {
+    let cluster = TestCluster::new();
     assert_eq!(
-        options(&cluster),
+        cluster.server.state().workers()[&WORKER].abilities,
         Abilities::for_all_options().with([Ability::SignVersion2, Ability::Successor])
     );
-    // The attempts keep running, and the worker registers exactly once more.
-    cluster.elapse(1_000);
-    assert_eq!(session(&cluster), before + 1);
-    assert_eq!((cluster.running.len(), cluster.executed.len()), (2, 2));
-}
-
-#[test]
-fn worker_signs_version_2_once_feature_level_allows_without_new_session() {
-    let mut cluster = TestCluster::new();
-    let raise = |cluster: &mut TestCluster, to: u16| {
-        for level in cluster.server.state().feature_level() + 1..=to {
-            cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
-        }
-        cluster.elapse(1_500);
-    };
-    raise(&mut cluster, STATEMENT_V2_LEVEL - 1);
-    let session = cluster.server.state().workers()[&WORKER].session;
-    let finish_one = |cluster: &mut TestCluster| {
-        cluster.submit(1);
-        cluster.elapse(200);
-        let attempt = *cluster.running.first().unwrap();
-        cluster.finish(attempt, Outcome::Exited(0));
-        cluster.elapse(200);
-        cluster.reported.iter().rev().find_map(|report| report.signed.as_ref()).map(|signed| signed.version)
-    };
-    assert_eq!(finish_one(&mut cluster), Some(StatementVersion::V1));
-    raise(&mut cluster, STATEMENT_V2_LEVEL);
-    assert_eq!(finish_one(&mut cluster), Some(StatementVersion::V2));
-    assert_eq!(cluster.server.state().workers()[&WORKER].session, session);
-    // A new session has the version from its beginning.
-    cluster.agent.unavailable();
-    cluster.elapse(500);
-    assert_eq!(finish_one(&mut cluster), Some(StatementVersion::V2));
-    assert!(cluster.server.state().jobs().is_empty(), "every report was accepted");
 }

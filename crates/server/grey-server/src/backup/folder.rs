@@ -78,6 +78,9 @@ pub(super) enum Piece {
 pub(super) struct FileSource {
     pub(super) blobs: std::sync::Arc<Blobs>,
     pub(super) runtime: Handle,
+    /// Whether files on this server's disk become hard links, and those in a bucket are left there. All files of a
+    /// cluster need not fit into the data directory a second time.
+    pub(super) takes_no_space: bool,
 }
 
 /// A new backup, and the blobs that it lacks.
@@ -127,6 +130,11 @@ impl BackupDirectory {
         let series: String = series.to_string().chars().take(SERIES_DIGITS).collect();
         let prefix = format!("{}_{series}-", self.prefix.trim_end_matches('-'));
         BackupDirectory { unfinished: self.unfinished.replace(&self.prefix, &prefix), prefix, ..self.clone() }
+    }
+
+    /// The same names in another directory.
+    pub(super) fn at(&self, path: &Path) -> BackupDirectory {
+        BackupDirectory { path: path.to_owned(), ..self.clone() }
     }
 
     /// The name of the directory with the files of incremental backups.
@@ -283,6 +291,13 @@ impl BackupDirectory {
         let is_on_data_disk = self.is_on_data_disk();
         for digest in holdings.named.difference(&holdings.present) {
             goes_on();
+            if source.takes_no_space {
+                // Without a link, the file is copied below, from another server if this one lacks it.
+                let is_linked = shared.link(digest, &source.blobs.local.path_of(digest)).is_ok();
+                if is_linked || source.blobs.is_disk_a_cache() {
+                    continue;
+                }
+            }
             let opened = source.runtime.block_on(source.blobs.reader(digest, 0));
             let Some((_, pieces)) = found(digest, opened).map_err(BackupError::BrokenOff)? else { continue };
             shared.add(digest, pieces, &source.runtime, &self.unfinished, || {

@@ -19,6 +19,7 @@
 //! at a time. The task that feeds the thread gives up after [`DISK_TIMEOUT`] and releases the frozen state from
 //! which the snapshot is read.
 
+mod before_raise;
 mod check;
 mod cluster_snapshot;
 mod folder;
@@ -31,6 +32,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+pub use before_raise::keep_copy_of_level;
+pub(crate) use before_raise::save_before_raise;
 pub use check::{Header, Inventory, SnapshotSummary, Visitor, check_snapshot, damaged, has_lost_blobs, walk};
 pub use cluster_snapshot::ClusterSnapshots;
 use folder::{Backup, BackupDirectory, FileSource, Piece, Written};
@@ -61,10 +64,13 @@ const INCOMPLETE_HINT: &str = "`grey cluster check` names the damage, and its --
 
 /// The reason why a backup failed.
 #[derive(Debug, thiserror::Error)]
-enum BackupError {
+pub(crate) enum BackupError {
     /// A file could not be read or written.
     #[error(transparent)]
     Node(#[from] NodeError),
+    /// The folder for the copy from before a raise could not be written.
+    #[error(transparent)]
+    Folder(std::io::Error),
     /// The server refused to create a snapshot.
     #[error("{}", .0.detail)]
     Refused(Problem),
@@ -392,7 +398,11 @@ impl Backups {
         let taken_ms = wall_ms();
         let files = self.config.is_incremental.then(|| self.folder.in_series(self.series.get()).files_name());
         let runtime = tokio::runtime::Handle::current();
-        let source = files.is_some().then(|| FileSource { blobs: snapshots.blobs.clone(), runtime });
+        let source = files.is_some().then(|| FileSource {
+            blobs: snapshots.blobs.clone(),
+            runtime,
+            takes_no_space: false,
+        });
         let mut snapshot = snapshots.stream_beside(index, files).await?;
         let (sender, mut pieces) = mpsc::channel(PIECES_WAITING);
         let errand = self

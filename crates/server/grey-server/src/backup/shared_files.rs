@@ -81,6 +81,12 @@ impl SharedFiles {
         read_checked(&self.path_of(digest), digest, each)
     }
 
+    /// Adds a blob of the same file system as a hard link. Blobs never change.
+    pub(super) fn link(&self, digest: &Digest, blob: &Path) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(self.directory_of(digest))?;
+        std::fs::hard_link(blob, self.path_of(digest))
+    }
+
     /// Writes a file as `unfinished`, reads it back, and only then gives it its name. `goes_on` precedes each step.
     pub(super) fn add(
         &self,

@@ -41,8 +41,9 @@ pub(super) fn reads_to_confirm<'a>(
             true => Err("that run had `cache = \"always\"`, so its reads were not watched".to_owned()),
             false => Ok(None),
         },
-        (Some(ReadCheck::Strict), None) => Err("Grey 0.3.0 did not watch what that run read".to_owned()),
-        (Some(ReadCheck::On), None) => Ok(None),
+        (Some(ReadCheck::On | ReadCheck::Strict), None) => {
+            Err("the reads of that run were not watched".to_owned())
+        }
     }
 }
 

@@ -11,9 +11,8 @@ use std::time::{Duration, Instant};
 
 use grey_api::Problem;
 use grey_core::{
-    AttemptId, CacheUse, Definition, Epoch, Hit, JobId, Origin, RESILIENCE_LEVEL, ReadCheck, Reads,
-    ResolveTasks, ReusedReport, RunContext, Signer, Stage, State, StoredResult, TRUST_LEVEL, TaskId,
-    TaskSpec, TenantId, Unusable, Verdict,
+    AttemptId, CacheUse, Definition, Epoch, Hit, JobId, Origin, ReadCheck, Reads, ResolveTasks, ReusedReport,
+    RunContext, Signer, Stage, State, StoredResult, TaskId, TaskSpec, TenantId, Unusable, Verdict,
 };
 use grey_node::clock::wall_ms;
 use grey_proof::Digest;
@@ -42,15 +41,11 @@ const MAX_CONTRADICTED: usize = 10_000;
 pub struct Selections {
     tenant: TenantId,
     own: Digest,
-    /// Results of release 0.3.0 have one of these instead.
-    released: Vec<Digest>,
 }
 
 impl Selections {
     pub fn of(state: &State, tenant: TenantId, spec: &TaskSpec) -> Selections {
-        let (own, released) =
-            (state.selection_digest(tenant, spec), state.released_selection_digests(tenant, spec));
-        Selections { tenant, own, released }
+        Selections { tenant, own: state.selection_digest(tenant, spec) }
     }
 }
 
@@ -74,7 +69,6 @@ struct KeyedGroup {
 struct Keyed {
     task: TaskId,
     key: Digest,
-    index: u32,
     manifest: ManifestDigests,
     group: Rc<KeyedGroup>,
 }
@@ -82,7 +76,7 @@ struct Keyed {
 impl Keyed {
     fn new(task: TaskId, group: &Rc<KeyedGroup>, inputs: &TaskInputs) -> Keyed {
         let key = group.definition.cache_key(&group.selections.own, inputs.index, &inputs.manifest);
-        Keyed { task, key, index: inputs.index, manifest: inputs.manifest, group: group.clone() }
+        Keyed { task, key, manifest: inputs.manifest, group: group.clone() }
     }
 
     fn question(&self, attempt: &Attempt, reads: &Reads) -> Question {
@@ -194,21 +188,7 @@ impl<'a> Lookup<'a> {
 
     /// The latest task that is equal to each of these.
     fn equal_tasks(&self, tasks: &[Keyed]) -> Result<Vec<Option<TaskId>>, Problem> {
-        let mut holders = self.holders(&tasks.iter().map(|one| one.key).collect::<Vec<_>>())?;
-        let new = tasks.iter().zip(&holders).enumerate().filter(|(_, (_, holder))| holder.is_none());
-        let (positions, released): (Vec<usize>, Vec<Digest>) = new
-            .flat_map(|(position, (Keyed { index, manifest, group, .. }, _))| {
-                let key =
-                    move |selection| (position, group.definition.cache_key(selection, *index, manifest));
-                group.selections.released.iter().map(key)
-            })
-            .unzip();
-        if !released.is_empty() {
-            for (position, found) in positions.into_iter().zip(self.holders(&released)?) {
-                holders.get_mut(position).into_iter().for_each(|holder| *holder = found.max(*holder));
-            }
-        }
-        Ok(holders)
+        self.holders(&tasks.iter().map(|one| one.key).collect::<Vec<_>>())
     }
 
     /// The hit of a task on the result of an equal one, before the state and a worker have confirmed it.
@@ -402,7 +382,7 @@ impl<'a> Lookup<'a> {
             );
         }
         found.hits.extend(reports.into_values().filter(|report| !report.hits.is_empty()));
-        if !found.hits.is_empty() && self.node.membership().feature_level >= RESILIENCE_LEVEL {
+        if !found.hits.is_empty() {
             let signers = found.hits.iter().filter_map(|report| *self.signers.get(&report.certificate)?);
             found.added.tiers =
                 Some(signers.map(|signer| (signer.certificate, String::from(&*signer.tier))).collect());
@@ -462,9 +442,7 @@ impl<'a> Lookup<'a> {
         let Some(required) = spec.options.reexecutions else { return true };
         let verdicts = self.node.records.verdicts_about(stored.origin, &mut Unjudged::default());
         let mut reproduced = verdicts.iter().flatten().filter(|leaf| leaf.verdict == Verdict::Reproduced);
-        // The history of earlier levels has no verdicts.
-        self.node.membership().feature_level < TRUST_LEVEL
-            || reproduced.any(|leaf| leaf.findings.reexecutions >= required)
+        reproduced.any(|leaf| leaf.findings.reexecutions >= required)
     }
 
     /// The hit of a task on the successful attempt of `holder`, unless its content is gone.

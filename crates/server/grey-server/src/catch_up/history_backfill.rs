@@ -3,6 +3,7 @@
 use std::sync::mpsc::{RecvTimeoutError, Sender, SyncSender, channel};
 use std::time::{Duration, Instant};
 
+use grey_io::backoff::Backoff;
 use grey_node::error::NodeError;
 use grey_node::membership::{Role, ServerPlace};
 use grey_node::node_client::Servers;
@@ -71,13 +72,13 @@ impl Backfiller {
     pub async fn run(self) {
         let mut gap = self.gap.subscribe();
         while gap.wait_for(|gap| gap.index > 0).await.is_ok() {
-            let (opened, mut interval) = (Instant::now(), RETRY_INTERVAL);
+            let opened = Instant::now();
+            let mut retries = Backoff::new(RETRY_INTERVAL, MAX_RETRY_INTERVAL);
             while !self.round().await {
                 if opened.elapsed() >= UNREACHABLE_TIMEOUT {
                     self.gap.send_modify(|gap| gap.delays_reads = false);
                 }
-                tokio::time::sleep(interval).await;
-                interval = (interval * 2).min(MAX_RETRY_INTERVAL);
+                tokio::time::sleep(retries.next_wait()).await;
             }
         }
     }

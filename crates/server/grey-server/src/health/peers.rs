@@ -5,13 +5,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use grey_api::health::Condition;
-use grey_api::{Address, Client, ErrorCode, Trust};
 use grey_node::membership::ServerPlace;
 use grey_node::node_client::Servers;
 use grey_node::troubles::{Trouble, wire};
 use grey_wire::{BlobScan, CheckFiles, HealthRequest};
 
-use super::fitness::{Defects, defects};
+use super::fitness::Defects;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -38,8 +37,6 @@ impl Peer {
 pub struct Peers {
     own: u64,
     pub(super) servers: Servers,
-    /// Verifies the API of servers of an earlier version.
-    trust: Trust,
     known: Mutex<BTreeMap<u64, Peer>>,
 }
 
@@ -54,8 +51,8 @@ fn merge(known: &mut BTreeMap<u64, Peer>, answers: Vec<(u64, Option<Peer>)>) {
 }
 
 impl Peers {
-    pub fn new(own: u64, servers: Servers, trust: Trust) -> Peers {
-        Peers { own, servers, trust, known: Mutex::default() }
+    pub fn new(own: u64, servers: Servers) -> Peers {
+        Peers { own, servers, known: Mutex::default() }
     }
 
     pub(super) fn known(&self) -> MutexGuard<'_, BTreeMap<u64, Peer>> {
@@ -88,32 +85,11 @@ impl Peers {
                 answers: true,
                 scan: reply.blob_scan,
             }),
-            Err(status) if status.code() == tonic::Code::Unimplemented => {
-                self.ask_earlier_version(place).await
-            }
             Err(_) => {
                 self.servers.failed(place.number);
                 None
             }
         }
-    }
-
-    /// Such a server tells only whether it is ready, and whether its disk is full.
-    async fn ask_earlier_version(&self, place: &ServerPlace) -> Option<Peer> {
-        let address = format!("https://{}", place.address).parse::<Address>().ok()?;
-        let client = Client::new(address, None).with_trust(self.trust.clone()).with_retries(None);
-        let mut troubles = Vec::new();
-        if let Err(error) = client.get_bytes("/health/ready").await {
-            let problem = error.problem().filter(|problem| problem.code == ErrorCode::DiskFull)?;
-            troubles.push(Trouble::new(Condition::DiskFull, None, &problem.detail));
-        }
-        Some(Peer {
-            is_in_step: true,
-            recent_defects: defects(&troubles),
-            troubles,
-            answers: true,
-            scan: None,
-        })
     }
 }
 

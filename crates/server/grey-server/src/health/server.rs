@@ -118,7 +118,7 @@ impl ServerHealth {
         }
     }
 
-    /// The last scans of this server and of the others that answer, by number. Earlier versions report none.
+    /// The last scans of this server and of the others that answer, by number.
     pub fn scans(&self, own: u64) -> BTreeMap<u64, BlobScan> {
         let answering = self.others().into_iter().filter(|(_, peer)| peer.answers);
         let scans = answering.filter_map(|(number, peer)| Some((number, peer.scan?)));

@@ -5,8 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use grey_core::{
-    BlobReference, Command, ConfirmedTime, Content, JobId, MAINTENANCE_LEVEL, PlanRetention, ReportRecord,
-    Retained, RetentionRow, STORAGE_LEVEL, SetRetention, State,
+    BlobReference, ConfirmedTime, Content, JobId, PlanRetention, ReportRecord, Retained, RetentionRow, State,
 };
 use grey_node::clock::{reading, wall_ms};
 use grey_proof::Digest;
@@ -22,12 +21,9 @@ const MAX_DROPPED_STATES: usize = 65_536;
 /// Settings of a state.
 #[derive(Debug, Clone, Default)]
 pub struct RetentionView {
-    /// Whether the state can have retention times.
-    pub(crate) is_in_force: bool,
     /// The cluster's retention times. Unset until a server has proposed its own.
     pub(crate) row: Option<RetentionRow>,
     pub(crate) plan: Option<PlanRetention>,
-    pub(crate) can_plan: bool,
     /// Jobs whose content was deleted.
     pub(crate) deleted: BTreeSet<JobId>,
     /// The time at which this server applied each deletion. [`AppliedRetention::publish`] sets it.
@@ -46,10 +42,8 @@ pub struct RetentionView {
 impl RetentionView {
     pub fn of(state: &State) -> RetentionView {
         RetentionView {
-            is_in_force: state.feature_level() >= STORAGE_LEVEL,
             row: state.retention().cloned(),
             plan: state.retention_plan().cloned(),
-            can_plan: state.feature_level() >= MAINTENANCE_LEVEL,
             deleted: state.deleted_jobs().collect(),
             deleted_at: BTreeMap::new(),
             pruned: state.pruned_inputs().collect(),
@@ -57,15 +51,6 @@ impl RetentionView {
             founded_at_ms: state.meta().founded_at_ms,
             time: state.confirmed_time(),
             has_revoked_release: state.has_revoked_release(),
-        }
-    }
-
-    /// The command that changes retention times. Shorter ones wait, if the feature level allows that.
-    pub fn change(&self, times_ms: BTreeMap<Retained, u64>) -> Command {
-        if self.can_plan {
-            Command::PlanRetention(PlanRetention { times_ms, wall_ms: wall_ms() })
-        } else {
-            Command::SetRetention(SetRetention { times_ms })
         }
     }
 

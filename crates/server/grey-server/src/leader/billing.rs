@@ -4,7 +4,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use grey_api::Problem;
-use grey_core::{BILLING_LEVEL, Command, MeterStorage, SetPrices};
+use grey_core::{Command, MeterStorage, SetPrices};
 use grey_node::clock::wall_ms;
 use grey_proof::PriceList;
 
@@ -20,7 +20,7 @@ pub async fn keep_books(node: Weak<Node>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
-        if !node.leads() || node.membership().feature_level < BILLING_LEVEL {
+        if !node.leads() {
             continue;
         }
         // After a failure, the next turn or the next leader tries again.

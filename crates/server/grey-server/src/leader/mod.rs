@@ -8,6 +8,7 @@ mod expansion;
 pub mod gates;
 pub mod handover;
 pub mod over_time;
+pub mod raise;
 pub mod retention_plan;
 pub mod schedules;
 pub mod transfer;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use grey_api::ErrorCode;
 use grey_core::{
-    APPRAISAL_LEVEL, AdmitNode, Answer, AppraiseNode, Command, NewNode, NodeAppraisal, NodeRole,
-    NodeStanding, Presence, RenewNode, Requester, SPARE_LEVEL, SetSpare, State, Tier, audit_text,
+    AdmitNode, Answer, AppraiseNode, Command, NewNode, NodeAppraisal, NodeRole, NodeStanding, Presence,
+    RenewNode, Requester, SetSpare, State, Tier, audit_text,
 };
 use grey_node::clock::wall_ms;
 use grey_node::credentials::{Issuing, RenewalLimit, kept};
@@ -90,15 +90,6 @@ impl Applicant {
     fn check(&self, known: &Known) -> Result<(), Reject> {
         if let (Asking::Joining(_), Some(namesake)) = (&self.asking, &known.namesake) {
             return Err(reject(RejectCode::Refused, namesake));
-        }
-        if self.is_spare && known.feature_level < SPARE_LEVEL {
-            let detail = format!(
-                "a spare server needs feature level {SPARE_LEVEL}, and {} is in force. Run \
-                 `grey cluster upgrade` first, or start the server without --spare. The token was not used \
-                 up",
-                known.feature_level
-            );
-            return Err(reject(RejectCode::Refused, detail));
         }
         Ok(())
     }
@@ -254,7 +245,7 @@ impl Admission {
         if let Asking::Renewing(node) = asking {
             self.renewals.count(*node, Instant::now()).map_err(internal)?;
         }
-        let is_recorded = known.feature_level >= APPRAISAL_LEVEL;
+        let is_recorded = known.records_appraisals;
         let (tier, appraisal) = platform_check.finish(&evidence, &platform, &bound);
         let requester = requester(connection, &hello.name);
         let tier = match tier {
@@ -430,7 +421,7 @@ impl Admission {
                     Asking::Renewing(node) => state.owner_of(&node).map(str::to_owned),
                 },
                 namesake,
-                feature_level: state.feature_level(),
+                records_appraisals: state.records_appraisals(),
                 is_spare: state.is_spare(&node),
                 appraisal: state.appraisal_of(&node).cloned(),
             }
@@ -550,7 +541,7 @@ struct Known {
     owner: Option<String>,
     /// The reason why the node cannot have its name, if there is one.
     namesake: Option<String>,
-    feature_level: u16,
+    records_appraisals: bool,
     is_spare: bool,
     /// The last verdict on the node's evidence.
     appraisal: Option<NodeAppraisal>,

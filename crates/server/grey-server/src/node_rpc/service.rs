@@ -22,12 +22,12 @@ use grey_wire::{
     ExecPiece, FetchBlobRequest, GatherReply, GatherRequest, GatheredFile, HealthReply, HealthRequest, Hello,
     JoinMessage, KeepAuthorityReply, KeepAuthorityRequest, MESSAGE_BYTES, NamedSecretsKeyRequest, NodePlane,
     NodePlaneServer, PartAddress, ReadPartRequest, ReceiptsReply, ReceiptsRequest, RelayPiece,
-    ReplicateReply, ReplicateRequest, ReportTroublesReply, ReportTroublesRequest, STREAMS_VERSION,
-    SecretValue, SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress,
-    ServersReply, ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash,
-    StateHashesReply, StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest, WorkerAddressesReply,
-    WorkerAddressesRequest, WritePartRequest, check_hello, decode_digest, decode_stage, decode_version,
-    replicate_request, work_request,
+    ReplicateReply, ReplicateRequest, ReportTroublesReply, ReportTroublesRequest, SecretValue,
+    SecretsKeyReply, SecretsKeyRequest, SecretsReply, SecretsRequest, ServerAddress, ServersReply,
+    ServersRequest, SnapshotRequest, Standing, StandingReply, StandingRequest, StateHash, StateHashesReply,
+    StateHashesRequest, StoreBlobReply, WorkReply, WorkRequest, WorkerAddressesReply, WorkerAddressesRequest,
+    WritePartRequest, check_hello, decode_digest, decode_stage, decode_version, replicate_request,
+    work_request,
 };
 use tokio::sync::mpsc::{channel, unbounded_channel};
 use tokio::sync::{Semaphore, watch};
@@ -210,7 +210,7 @@ impl NodePlane for Served {
         let Some(work_request::Message::Hello(hello)) = first(&mut stream).await?.message else {
             return Err(Status::invalid_argument("the first message must be a hello"));
         };
-        let version = plane.greeted(&hello)?;
+        plane.greeted(&hello)?;
         let runs = decode_version(&hello).map_err(invalid)?;
         let (peer, connection) = (Peer::Worker(row.node), next_connection());
         let (parcels, written) = unbounded_channel();
@@ -223,9 +223,7 @@ impl NodePlane for Served {
         plane.worker_versions.connected(row.node, connection, runs);
         spawn_future(async move {
             let _connected = connected;
-            // A worker with an earlier version does not support requests for its streams.
-            let asked =
-                (version >= STREAMS_VERSION).then(|| plane.remote_logs.connected(row.node, connection));
+            let asked = plane.remote_logs.connected(row.node, connection);
             let session = Session {
                 gate: plane.gate.clone(),
                 control: plane.control.clone(),

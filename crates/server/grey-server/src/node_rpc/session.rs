@@ -57,14 +57,12 @@ struct Incoming {
     incarnation: u64,
 }
 
-/// The next request to a worker. Never resolves for a worker that cannot be asked.
-async fn next(asked: &mut Option<Connected>) -> Asked {
-    if let Some(asked) = asked
-        && let Some(question) = asked.questions.recv().await
-    {
-        return question;
+/// The next request to a worker. Never resolves once a later connection has replaced this one.
+async fn next(asked: &mut Connected) -> Asked {
+    match asked.questions.recv().await {
+        Some(question) => question,
+        None => core::future::pending().await,
     }
-    core::future::pending().await
 }
 
 /// The verdict on the first message that waits. Never resolves without one.
@@ -101,7 +99,7 @@ impl Session {
         &self,
         (mut stream, out): (Streaming<WorkRequest>, &Channel<Result<WorkReply, Status>>),
         mut written: UnboundedReceiver<OutgoingMessage>,
-        mut asked: Option<Connected>,
+        mut asked: Connected,
     ) -> Status {
         let (mut incoming, peer) = (Incoming::default(), Peer::Worker(self.key.id()));
         let mut refused = core::pin::pin!(self.gate.clone().until_refused(self.tls_key));

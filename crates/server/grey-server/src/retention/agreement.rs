@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Instant;
 
-use grey_core::{Command, Retained, SetRetention};
-use grey_node::clock::reading;
+use grey_core::{Command, PlanRetention, Retained, SetRetention};
+use grey_node::clock::{reading, wall_ms};
 use grey_node::config::Retention;
 use grey_node::membership::Role;
 use tokio::sync::{oneshot, watch};
@@ -32,7 +32,7 @@ impl Agreement {
     /// Sets the cluster's retention times if it has none, or else changes those that were given at this start.
     pub(super) fn settle(&mut self) -> Result<(), Stop> {
         let view = self.applied.view();
-        if !view.is_in_force || !self.role.borrow().leads {
+        if !self.role.borrow().leads {
             return Ok(());
         }
         let configured = self.configured;
@@ -48,7 +48,7 @@ impl Agreement {
                     self.tell_difference(Retention::of(row));
                     return Ok(());
                 }
-                view.change(times(&self.given))
+                Command::PlanRetention(PlanRetention { times_ms: times(&self.given), wall_ms: wall_ms() })
             }
         };
         let proposed = self.propose(command);
@@ -113,7 +113,7 @@ mod tests {
         let applied = Arc::<AppliedRetention>::default();
         let publish = |times_ms| {
             let row = Some(RetentionRow { times_ms, ..RetentionRow::default() });
-            applied.publish(RetentionView { is_in_force: true, row, ..RetentionView::default() });
+            applied.publish(RetentionView { row, ..RetentionView::default() });
         };
         // A proposal would fail, because nobody receives it.
         let (control, _) = std::sync::mpsc::channel();

@@ -26,6 +26,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use grey_blob::{BlobError, FOLDERS, Sweep};
 use grey_core::{BlobReference, JobId, limits};
+use grey_io::backoff::Backoff;
 use grey_node::attempts::messages::WorkerMessage;
 use grey_node::blobs::{Blobs, item_lists};
 use grey_node::clock::wall_ms;
@@ -50,6 +51,7 @@ use super::verdicts::NeededVerdicts;
 use super::{Cutoffs, RetentionState, open_ms, scan_interval};
 use crate::auth::blob_access::BlobAccess;
 use crate::history::records::Records;
+use crate::leader::raise::is_served;
 use crate::messages::{HistoryGap, HistoryRequest, Message};
 
 /// How much of a segment is read at once, in bytes.
@@ -72,6 +74,8 @@ const RETRY_COPIES_AFTER: Duration = Duration::from_secs(5);
 const DROPPED_STATES_PAUSE: Duration = Duration::from_secs(10);
 /// How often a waiting collector checks for deleted content.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the collector checks whether the cluster has risen to a level at which it may begin.
+const RAISE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest pause between two attempts to remove deleted content. A backup that is being written delays it.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// The time by which the leader's clock may be ahead of this server's.
@@ -187,6 +191,12 @@ struct ExpiredHistory {
 
 impl Collector {
     fn run(mut self) {
+        // Levels that are only replayed lack agreed retention times and confirmed time, so nothing may be removed.
+        while !is_served(&self.wiring.membership.borrow()) {
+            if self.sleep(RAISE_CHECK_INTERVAL).is_err() {
+                return;
+            }
+        }
         let (mut is_first, mut least) = (true, Duration::ZERO);
         loop {
             if self.wait(is_first, least).is_err() {
@@ -212,7 +222,7 @@ impl Collector {
     fn wait(&mut self, is_first: bool, least: Duration) -> Result<(), Stop> {
         let begun = Instant::now();
         let mut retry = begun;
-        let mut retry_pause = CHECK_INTERVAL;
+        let mut retries = Backoff::new(CHECK_INTERVAL, MAX_RETRY_PAUSE);
         loop {
             let settled = self.wiring.agreement.settle();
             warned("setting the retention times failed", settled)?;
@@ -222,8 +232,7 @@ impl Collector {
                 if !self.has_deleted_content() {
                     return Ok(());
                 }
-                retry = Instant::now() + retry_pause;
-                retry_pause = (retry_pause * 2).min(MAX_RETRY_PAUSE);
+                retry = Instant::now() + retries.next_wait();
             }
             // The retention times may have changed meanwhile.
             let has_filled_gap = self.lacked_history && !self.lacks_history();

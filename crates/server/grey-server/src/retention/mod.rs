@@ -90,9 +90,6 @@ impl Cutoffs {
     /// The cutoffs that the cluster has agreed on, at most `self`. Both the leader's clock and this server's have to say
     /// that a retention has ended.
     fn agreed(self, view: &RetentionView) -> Cutoffs {
-        if !view.is_in_force {
-            return self;
-        }
         let inputs_ms = self.inputs_ms.min(view.released_ms(Retained::Inputs));
         Cutoffs { horizons: view.released_of(self.horizons), inputs_ms }
     }

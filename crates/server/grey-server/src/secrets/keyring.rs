@@ -213,7 +213,7 @@ impl Keyring {
     async fn answers(&self, wanted: Option<Digest>) -> Vec<Found> {
         let Some((servers, own)) = &self.others else { return Vec::new() };
         let places = servers.places();
-        // Earlier versions do not know the call for a certain key, and have no replacement.
+        // Only the next key of a replacement has to be asked for by its id.
         let named = wanted.filter(|id| Some(*id) == self.next());
         let asked = places.iter().filter(|place| place.number != *own).map(|place| async move {
             let answer = tokio::time::timeout(ANSWER_TIMEOUT, servers.secrets_key(place, named)).await;

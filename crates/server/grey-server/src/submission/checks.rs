@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{ErrorCode, Problem, Reason};
-use grey_core::{
-    BlobReference, INPUTS_LEVEL, Items, JobId, LISTED_FILES_LEVEL, Resources, Submit, TaskSpec, amount,
-    limits, validate,
-};
+use grey_core::{BlobReference, Items, JobId, Resources, Submit, TaskSpec, amount, limits, validate};
 use grey_directory::MAX_INDEX_BYTES;
 use grey_node::blobs::item_lists;
 use grey_node::blobs::item_lists::{ListProblem, UsedLines};
@@ -115,12 +112,12 @@ pub async fn validate_and_measure(
     };
     stream::iter(blobs).map(check).buffered(CONCURRENT_CHECKS).try_collect::<()>().await?;
     let mut listed = check_item_lists(node, scope, submission, at, again).await?;
-    let level = if listed.is_empty() { 0 } else { node.control.feature_level().await? };
     let mut others = Vec::new();
-    if let Some(first) = submission.groups.first_mut().filter(|_| level >= LISTED_FILES_LEVEL) {
+    if !listed.is_empty()
+        && let Some(first) = submission.groups.first_mut()
+    {
         listed.sort_by_key(|blob| core::cmp::Reverse(blob.size_bytes));
-        others =
-            listed.split_off(if level >= INPUTS_LEVEL { listed.len().min(limits::LISTED_BLOBS) } else { 0 });
+        others = listed.split_off(listed.len().min(limits::LISTED_BLOBS));
         let other_bytes = others.iter().map(|blob| blob.size_bytes).fold(0, u64::saturating_add);
         first.spec.options.listed_bytes = Some(other_bytes).filter(|bytes| *bytes > 0);
         first.spec.options.listed_blobs = Some(listed).filter(|blobs| !blobs.is_empty()).map(Into::into);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use grey_api::Problem;
 use grey_core::{
-    BlobOrigin, BlobReference, Command, INPUTS_LEVEL, JobId, KnownBlob, Payer, RecordBlobs, RecordUpload,
-    Rejection, RemovalTimes, Retained, TRUST_LEVEL, TaskId, TenantId,
+    BlobOrigin, BlobReference, Command, JobId, KnownBlob, Payer, RecordBlobs, Rejection, RemovalTimes,
+    Retained, TaskId, TenantId,
 };
 use grey_node::blobs::{ADDRESS_LIFETIME, SUBMISSION_GRACE};
 use grey_node::clock::wall_ms;
@@ -23,11 +23,6 @@ use crate::node::Node;
 const DIGESTS_READ: usize = 4_096;
 /// A use of a blob renews its row if that is older than this, so that a blob is charged for as long as it is kept.
 const RENEWAL_INTERVAL_MS: u64 = 3_600_000;
-
-/// Whether the state charges uploads, and knows deleted blobs.
-pub fn are_charged(node: &Node) -> bool {
-    node.membership.borrow().feature_level >= TRUST_LEVEL
-}
 
 /// Must be held from a look at the state until the claims that follow from it are set.
 async fn adding(node: &Node, tenant: TenantId) -> OwnedRwLockReadGuard<()> {
@@ -58,19 +53,6 @@ pub(crate) async fn record(
 ) -> Result<Result<(), Rejection>, Problem> {
     let (_adding, wall_ms) = (adding(node, tenant).await, wall_ms());
     let payer = if let BlobOrigin::Job { payer, .. } = &origin { Some(payer.job) } else { None };
-    if !are_charged(node) {
-        let has_rows = node.membership().feature_level >= INPUTS_LEVEL;
-        for blob in blobs {
-            // The leader knows it even if the proposal fails.
-            node.claims.set(tenant, blob.digest, in_memory(blob.size_bytes, payer));
-            if has_rows {
-                drop(
-                    node.control.propose(Command::RecordUpload(RecordUpload { tenant, blob, wall_ms })).await,
-                );
-            }
-        }
-        return Ok(Ok(()));
-    }
     for blobs in blobs.chunks(DIGESTS_READ).map(<[BlobReference]>::to_vec).collect::<Vec<_>>() {
         let pooled = blobs.iter().filter_map(|blob| node.claims.unpool(tenant, &blob.digest)).collect();
         let command = RecordBlobs { tenant, blobs: blobs.clone(), origin: origin.clone(), pooled, wall_ms };
@@ -150,7 +132,7 @@ pub(crate) async fn move_to_job(
     named.retain(|blob| claim(blob).is_some_and(|claim| claim.basis == Basis::Pool));
     unnamed.retain(|blob| claim(blob).is_some_and(|claim| claim.payer.is_none()));
     named.append(&mut unnamed);
-    if !named.is_empty() && are_charged(node) {
+    if !named.is_empty() {
         let payer = Payer { job, retained: Retained::Inputs, since_ms: wall_ms() };
         drop(record(node, tenant, named, BlobOrigin::Job { task, payer }).await);
     }
@@ -185,7 +167,7 @@ pub async fn learn(node: &Node, scope: Scope, mut digests: Vec<Digest>) -> Resul
                 node.claims.forget(tenant, &digest);
             }
         }
-        if !blobs.is_empty() && are_charged(node) {
+        if !blobs.is_empty() {
             let origin = BlobOrigin::Renewal;
             let command = RecordBlobs { tenant, blobs, origin, pooled: Vec::new(), wall_ms: now_ms };
             // A later use tries again.

@@ -17,7 +17,7 @@ pub(crate) mod webhook;
 use axum::http::HeaderMap;
 use checks::{Validated, validate_and_measure};
 use grey_api::{ErrorCode, JobCreated, Problem};
-use grey_core::{Answer, Command, IdempotencyKey, JobId, ReadCheck, Submit, TaskOptions, TaskRange, limits};
+use grey_core::{Answer, Command, IdempotencyKey, JobId, Submit, TaskRange, limits};
 use grey_health::Level;
 use grey_node::clock::wall_ms;
 use grey_replica::Replica;
@@ -107,31 +107,6 @@ pub async fn prepared(
     client_timeout_ms(&submission.labels)?;
     submission.submitter = submitter.name.clone();
     run_as::stamp(submitter, &mut submission);
-    // Hints are no reason to refuse a task during an upgrade.
-    let level = node.membership.borrow().feature_level;
-    for options in submission.groups.iter_mut().map(|group| &mut group.spec.options) {
-        if level < grey_core::USAGE_LEVEL && options.sized_pools.or(options.large_outputs).is_some() {
-            (options.sized_pools, options.large_outputs) = (None, None);
-        }
-        if level < grey_core::ENTERING_LEVEL && options.channel.is_some() {
-            options.channel = None;
-        }
-        if level < grey_core::PROJECT_LEVEL && options.keep_on_cancel.is_some() {
-            options.keep_on_cancel = None;
-        }
-        if level < grey_core::SHELL_LEVEL
-            && (options.input_times.is_some()
-                || options.download_cache.is_some()
-                || options.list_changes.or(options.best_effort_outputs).is_some())
-        {
-            without_shell_options(options);
-        }
-        if level < grey_core::WATCH_LEVEL
-            && matches!(options.read_check, Some(ReadCheck::Off | ReadCheck::On))
-        {
-            options.read_check = None;
-        }
-    }
     check_source_tasks(node, submitter.scope, &submission, &of_jobs).await?;
     for (number, group) in submission.groups.iter().enumerate() {
         if let Some(reexecutions) = group.spec.options.reexecutions {
@@ -141,18 +116,6 @@ pub async fn prepared(
         }
     }
     Ok((submission, positions))
-}
-
-/// A purge stays, so that it is refused instead of succeeding without effect.
-fn without_shell_options(options: &mut TaskOptions) {
-    options.input_times = None;
-    options.list_changes = None;
-    options.download_cache.take_if(|cache| !cache.purges);
-    if options.best_effort_outputs.take().is_some() {
-        options.optional_outputs = None;
-        options.large_outputs = None;
-        options.keep_on_cancel = None;
-    }
 }
 
 /// Checks a submission and proposes it. `positions` has the position of each group's first task in the

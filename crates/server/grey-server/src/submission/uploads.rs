@@ -69,7 +69,7 @@ impl<'a> UploadTurn<'a> {
         let (&UploadTurn { node, tenant, id, digest, .. }, used_ms) = (self, wall_ms());
         let signed_ms = is_signed.then_some(used_ms);
         let reservation = Some(UploadReservation { size_bytes, digest, used_ms, signed_ms });
-        while claims::are_charged(node) {
+        loop {
             let command = Command::ReserveUpload(ReserveUpload { tenant, id, reservation });
             let (Err(rejection), _) = node.control.propose_at_level(command).await? else { break };
             self.make_room(&rejection).await?;

@@ -55,7 +55,7 @@ pub async fn until_diverged(
         let places = servers.places();
         let others =
             places.iter().filter(|place| place.number != own).map(|place| servers.state_hashes(place));
-        // Servers that do not answer, or run an earlier version, are left out.
+        // Servers that do not answer are left out.
         let others: Vec<Vec<StateHash>> = join_all(others).await.into_iter().flatten().collect();
         // Read last, so that they reach at least as far as the hashes of the other servers.
         let Some(hashes) = own_hashes(&control).await else { return core::future::pending().await };

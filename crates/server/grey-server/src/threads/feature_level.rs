@@ -1,4 +1,4 @@
-//! Raises the feature level of a cluster whose servers all run this version: a new cluster, or one of a single process.
+//! Raises the feature level of a cluster whose servers all run this version.
 
 use std::sync::mpsc::Sender;
 use std::time::Instant;

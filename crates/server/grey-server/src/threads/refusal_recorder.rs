@@ -34,7 +34,7 @@ async fn record(refusals: Vec<Refusals>, control: &ControlClient) {
     }
     let count: u64 = refusals.iter().map(|group| group.count).sum();
     if let Err(problem) = control.propose(Command::RecordRefusals(RecordRefusals { refusals })).await {
-        // The cluster has an earlier feature level, or this server has just lost the leadership.
+        // The cluster waits to be raised, or this server has just lost the leadership.
         tracing::info!(count, reason = problem.detail, "refused requests were not recorded in the audit log");
     }
 }

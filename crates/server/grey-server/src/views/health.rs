@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use grey_api::health::Condition;
-use grey_api::{ClusterStatus, HealthStatus, Problem};
+use grey_api::{ClusterStatus, ErrorCode, HealthStatus, Problem};
 use grey_core::{NodeRole, NodeStanding, Presence, State, TaskId, WorkerHealth};
 use grey_node::clock::wall_ms;
 use grey_node::troubles::Trouble;
 
 use crate::health::holder;
+use crate::leader::raise;
 use crate::metrics::known_workers;
 use crate::node::Node;
 
@@ -55,8 +56,22 @@ pub fn of_cluster(node: &Node) -> impl FnOnce(&State, &ClusterStatus) -> HealthS
     let (workers, leads) = (node.health.workers.current(Instant::now()), node.leads());
     let offsets_ms = grey_node::clock::offsets_ms();
     let pools = node.machine_pools.failing();
+    let blocked = raise::refusal(node).filter(|problem| problem.code == ErrorCode::Conflict);
     move |state, status| {
         let mut health = status.diagnosis(wall_ms());
+        if !state.is_served() {
+            // This raise is not the operator's to order.
+            let pending = Condition::UpgradePending.name();
+            health.findings.retain(|one| one.condition != pending);
+            health.counts.remove(pending);
+        }
+        if let Some(Problem { detail, hint, .. }) = blocked {
+            health.add(
+                Condition::UpgradeBlocked,
+                None,
+                format_args!("{detail}; {}", hint.unwrap_or_default()),
+            );
+        }
         let name_of = |server: u64| state.node_of_server(server).map(|row| row.name.as_str());
         // Disks also show in the fields of the status.
         let derived: Vec<_> =

@@ -6,9 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grey_core::{
-    Effect, HistoryRecord, JobId, ReportRecord, Retained, STORAGE_LEVEL, State, StoredBytes, TenantId,
-};
+use grey_core::{Effect, HistoryRecord, JobId, ReportRecord, Retained, State, StoredBytes, TenantId};
 
 use super::Checker;
 use crate::fact::Fact;
@@ -31,8 +29,6 @@ struct Account {
 #[derive(Default)]
 pub struct Charges {
     index: u64,
-    /// Whether content was charged after the last observed entry.
-    is_charging: bool,
     /// Whether the retention times were set then.
     has_retention: bool,
     released_ms: u64,
@@ -55,7 +51,7 @@ impl Charges {
             let Some((tenant, _)) = state.tenant_named(&context.tenant) else { continue };
             let account = self.jobs.entry(context.job).or_insert(Account { tenant, ..Account::default() });
             account.most += stored;
-            account.least += if self.is_charging { stored / u64::from(count.max(1)) * accepted } else { 0 };
+            account.least += stored / u64::from(count.max(1)) * accepted;
         }
     }
 
@@ -135,7 +131,6 @@ impl Checker for Charges {
         let follows = self.index + 1 == *index && self.has_retention;
         self.index = *index;
         self.has_retention = state.retention().is_some();
-        self.is_charging = state.feature_level() >= STORAGE_LEVEL;
         if !has_changed && follows {
             return Ok(());
         }

@@ -3,9 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use grey_core::{
-    Effect, EventKind, HistoryRecord, NodeStanding, REJECT_BLOCKED_REPORTS_LEVEL, Rejection, TenantId, Tier,
-};
+use grey_core::{Effect, EventKind, HistoryRecord, NodeStanding, Rejection, TenantId, Tier};
 
 use super::Checker;
 use crate::fact::Fact;
@@ -49,7 +47,6 @@ impl Checker for Exclusion {
                     }
                     if let Effect::History(HistoryRecord::Report(record)) = effect
                         && exact
-                        && state.feature_level() >= REJECT_BLOCKED_REPORTS_LEVEL
                         && state.node(&record.node).is_some_and(|row| row.standing == NodeStanding::Blocked)
                     {
                         let node = record.node;

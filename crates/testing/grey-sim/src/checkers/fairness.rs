@@ -7,7 +7,7 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use grey_core::{Presence, ReadyKey, Resources, SERVICE_LEVEL, State, TaskId, TenantId};
+use grey_core::{ReadyKey, Resources, State, TaskId, TenantId};
 
 use super::Checker;
 use super::held_quotas::is_limited;
@@ -25,8 +25,7 @@ type Waiting = BTreeMap<TenantId, BTreeMap<TaskId, (ReadyKey, Resources)>>;
 #[derive(Default)]
 pub struct Fairness {
     index: u64,
-    usage: BTreeMap<TenantId, (Resources, u64)>,
-    /// Service that each tenant has received. It is the measure from `SERVICE_LEVEL` on.
+    /// Service that each tenant has received.
     service: BTreeMap<TenantId, u128>,
     waiting: Waiting,
     unfair: BTreeMap<TaskId, u32>,
@@ -54,20 +53,8 @@ fn waiting(state: &State) -> Waiting {
     all
 }
 
-fn share(usage: &Resources, held: u64, totals: &(Resources, u64)) -> u128 {
-    let part = |used: u64, of: u64| u128::from(used) * 1_000_000 / u128::from(of.max(1));
-    part(usage.cpu_millicores, totals.0.cpu_millicores)
-        .max(part(usage.memory_bytes, totals.0.memory_bytes))
-        .max(part(held, totals.1))
-}
-
 impl Fairness {
     fn judge(&mut self, state: &State, placed: &[Placed], now: &Waiting) -> Result<(), String> {
-        let there = state.workers().iter().filter(|(_, worker)| worker.presence != Presence::Lost);
-        let totals = there.fold((Resources::default(), 0), |(sum, slots), (_, worker)| {
-            (sum.checked_add(&worker.capacity).unwrap_or(sum), slots + u64::from(worker.slots))
-        });
-        let none = (Resources::default(), 0);
         let reserved = LazyCell::new(|| grey_core::reserved_service(state));
         let mut groups: BTreeMap<TaskId, TaskId> = BTreeMap::new();
         for one in placed {
@@ -81,22 +68,11 @@ impl Fairness {
             };
             let Some(needs) = state.spec(group).map(|spec| spec.resources) else { continue };
             let tenant = job.info.tenant;
-            let (used, held) = self.usage.get(&tenant).copied().unwrap_or(none);
-            let by_service = state.feature_level() >= SERVICE_LEVEL;
-            let (own, largest) = if by_service {
-                let before = self.service.get(&tenant).copied().unwrap_or(0);
-                (before, state.service_so_far(tenant).saturating_sub(before))
-            } else {
-                (share(&used, held, &totals), share(&needs, 1, &totals))
-            };
+            let own = self.service.get(&tenant).copied().unwrap_or(0);
+            let largest = state.service_so_far(tenant).saturating_sub(own);
             for (other, line) in self.waiting.iter().filter(|(other, _)| **other != tenant) {
                 // The poorer tenant has less after the plan than the richer one had before it.
-                let row = state.tenants().get(other);
-                let theirs = if by_service {
-                    state.service_so_far(*other)
-                } else {
-                    row.map_or(0, |row| share(&row.usage, row.held_tasks, &totals))
-                };
+                let theirs = state.service_so_far(*other);
                 if theirs + 2 * largest >= own {
                     continue;
                 }
@@ -105,7 +81,7 @@ impl Fairness {
                     // Reservations for its tenant's earlier tasks may have taken the turn. They cost a plan to find, so
                     // they count only for a task that was passed over before.
                     let had_turn = || {
-                        let is_repeated = by_service && self.unfair.contains_key(task);
+                        let is_repeated = self.unfair.contains_key(task);
                         is_repeated && theirs + reserved.get(other).copied().unwrap_or(0) + 2 * largest >= own
                     };
                     if resources.fits(&needs)
@@ -176,8 +152,6 @@ impl Checker for Fairness {
             self.judge(state, placed, &now)?;
         }
         self.index = *index;
-        self.usage =
-            state.tenants().iter().map(|(id, tenant)| (*id, (tenant.usage, tenant.held_tasks))).collect();
         self.service = state.tenants().keys().map(|id| (*id, state.service_so_far(*id))).collect();
         self.overtaken.retain(|task, _| now.values().any(|line| line.contains_key(task)));
         self.waiting = now;

@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{
-    AttemptId, Effect, HistoryRecord, Outcome, Presence, ReportRecord, Resources, SERVICE_LEVEL, State,
-    TaskId, TenantId, limits,
+    AttemptId, Effect, HistoryRecord, Outcome, Presence, ReportRecord, Resources, State, TaskId, TenantId,
+    limits,
 };
 use grey_proof::Digest;
 
@@ -132,7 +132,7 @@ impl Checker for Service {
                 if state.applied_index() != *index {
                     return Ok(());
                 }
-                let follows = self.index + 1 == *index && state.feature_level() >= SERVICE_LEVEL;
+                let follows = self.index + 1 == *index;
                 let before = std::mem::take(&mut self.settled);
                 (self.index, self.totals) = (*index, totals(state));
                 self.settled =

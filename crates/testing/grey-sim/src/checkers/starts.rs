@@ -3,8 +3,7 @@
 //!
 //! - An attempt that waits on its worker for more than 3 s is passed by at most 16 attempts of 100 ms or more that
 //!   start after its assignment and end before its start, or by as many as fit there if these are more. The count begins
-//!   again with each leader and each session of the worker, because revocations reach it only within a session. This
-//!   holds from the feature level that limits prefetching.
+//!   again with each leader and each session of the worker, because revocations reach it only within a session.
 //! - Under one leader, no worker without attempts stays idle for 10 s while tasks that it could run have waited for 1
 //!   s. Time during which plans are as large as they may be does not count: tasks then wait for the next plan.
 //!
@@ -12,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use grey_core::{Answer, AttemptId, Epoch, Presence, Resources, SERVICE_LEVEL, State, Worker, WorkerId};
+use grey_core::{Answer, AttemptId, Epoch, Presence, Resources, State, Worker, WorkerId};
 use grey_proof::Digest;
 
 use super::Checker;
@@ -34,8 +33,6 @@ const PLAN_MS: u64 = 1_000;
 /// Upper limit of the time between two checks, in milliseconds. The cluster's time jumps when a leader returns after a
 /// while.
 const LEAP_MS: u64 = 1_000;
-/// Time for workers to return attempts that an earlier rule prefetched, in microseconds.
-const GIVEN_BACK_US: u64 = 2_000_000;
 /// Queues are checked at 1 of this many indexes.
 const CHECKED_INDEX_RATIO: u64 = 8;
 /// Number of waiting groups and tasks that are checked for each tenant.
@@ -63,8 +60,6 @@ pub struct Starts {
     /// The cluster's time at the last check.
     looked_ms: u64,
     term: u64,
-    /// Time from which the feature level limits prefetching.
-    bounded_since_us: Option<u64>,
 }
 
 /// Whether a worker holds nothing and may get any task that fits it.
@@ -168,9 +163,6 @@ impl Checker for Starts {
                 if let Ok(Answer::Registered { worker, .. }) = &applied.answer {
                     self.registered.extend(state.workers().get(worker).map(|row| (row.node, at_us)));
                 }
-                if state.feature_level() >= SERVICE_LEVEL {
-                    self.bounded_since_us.get_or_insert(at_us);
-                }
                 if *term != self.term {
                     self.term = *term;
                     self.idle.clear();
@@ -183,10 +175,8 @@ impl Checker for Starts {
                 Ok(())
             }
             Fact::Given { tasks, epoch } => {
-                if self.bounded_since_us.is_some_and(|since_us| at_us - since_us >= GIVEN_BACK_US) {
-                    let attempts = tasks.tasks().map(|task| AttemptId { task, epoch: *epoch });
-                    self.given.extend(attempts.map(|attempt| (attempt, at_us)));
-                }
+                let attempts = tasks.tasks().map(|task| AttemptId { task, epoch: *epoch });
+                self.given.extend(attempts.map(|attempt| (attempt, at_us)));
                 Ok(())
             }
             Fact::Started { worker, attempt, needs, capacity } => {

@@ -1,9 +1,6 @@
 //! Tasks of hours and outages of minutes, on virtual time. All checkers run.
 
-use grey_core::{
-    AttemptId, Command, DeclareOff, Epoch, OLDEST_FEATURE_LEVEL, Outcome, RaiseFeatureLevel, TOLERANCE_LEVEL,
-    TaskId,
-};
+use grey_core::{AttemptId, Command, DeclareOff, Epoch, Outcome, TaskId};
 use grey_sim::{Broken, NodeIndex, Run, Scenario, ScenarioOptions, Told, Work, links};
 
 const SECOND_MS: u64 = 1_000;
@@ -22,11 +19,6 @@ impl Cluster {
         assert!(scenario.run_until(MINUTE_MS, is_ready).unwrap());
         let mut cluster =
             Cluster { servers: (0..servers).map(|number| scenario.server(number)).collect(), scenario };
-        // The servers report their versions meanwhile.
-        cluster.run(2 * SECOND_MS);
-        for level in OLDEST_FEATURE_LEVEL + 1..=TOLERANCE_LEVEL {
-            cluster.propose(Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
-        }
         cluster.run(2 * SECOND_MS);
         cluster
     }

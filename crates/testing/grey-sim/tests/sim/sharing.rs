@@ -1,10 +1,7 @@
 //! Preemption and gangs, while servers and workers fail. The checkers run at every step. Those at the end of a run
 //! are left out, because they expect every job to come from a client's load.
 
-use grey_core::{
-    Command, OLDEST_FEATURE_LEVEL, Outcome, PreemptionSetting, RaiseFeatureLevel, SHARING_LEVEL,
-    SetPreemption, TenantId,
-};
+use grey_core::{Command, Outcome, PreemptionSetting, SetPreemption, TenantId};
 use grey_sim::{Scenario, ScenarioOptions, Told, Work, links};
 
 const WORKERS: usize = 3;
@@ -35,11 +32,6 @@ fn cluster(seed: u64) -> Scenario {
         ScenarioOptions { workers: WORKERS, clients: 1, ..ScenarioOptions::new(seed, links(200, 2_000, 0)) };
     let mut scenario = Scenario::new(&options);
     assert!(scenario.run_until(60_000, |now| now.present_workers() == WORKERS).unwrap());
-    // The servers report their versions meanwhile.
-    scenario.run_ms(2_000).unwrap();
-    for level in OLDEST_FEATURE_LEVEL + 1..=SHARING_LEVEL {
-        propose(&mut scenario, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
-    }
     let setting = PreemptionSetting { wait_ms: 2_000, min_run_ms: 1_000, ..PreemptionSetting::default() };
     propose(&mut scenario, Command::SetPreemption(SetPreemption { setting: Some(setting) }));
     scenario

@@ -1,8 +1,6 @@
 //! The key of a task in the result cache. It covers the task's [`Work`] by its manifest, and its [`Needs`] by a
 //! *selection*. Stored results have these keys, so a further need counts only while it is set.
 
-use std::collections::BTreeSet;
-
 use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, DigestBuilder};
 use serde::Serialize;
@@ -48,9 +46,6 @@ pub struct Selection {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Circumstances {
     pub tenant: TenantId,
-    /// Empty, except in the keys of release 0.3.0. Those have the architectures of the workers that could run the task, by
-    /// their numbers as abilities.
-    pub architectures: BTreeSet<u16>,
     /// The version of each of its secrets, and the time of that version.
     pub secrets: Vec<Option<(u64, u64)>>,
 }
@@ -116,7 +111,9 @@ impl Selection {
     }
 
     pub fn digest(&self, circumstances: &Circumstances) -> Digest {
-        let Circumstances { tenant, architectures, secrets } = circumstances;
+        let Circumstances { tenant, secrets } = circumstances;
+        // The keys of stored results have an empty list at this place.
+        let architectures: &[u16] = &[];
         let mut first = encoded(tenant);
         first.extend(self.always.iter().flat_map(|factor| factor.value.iter().flatten()));
         first.extend(encoded(&(architectures, secrets)));

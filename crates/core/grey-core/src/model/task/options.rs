@@ -28,13 +28,7 @@ use super::trees::TaskTree;
 use super::warning::TimeoutWarning;
 use crate::model::entering::Entered;
 use crate::model::ids::{AttemptId, JobId};
-use crate::model::level::{
-    ARRAY_PART_LEVEL, AUTOMATION_LEVEL, BATCH_LEVEL, BUILD_LEVEL, DIRECTORY_LEVEL, ENTERING_LEVEL,
-    FULL_ISOLATION_LEVEL, INPUTS_LEVEL, ITEM_LEVEL, LAB_LEVEL, LISTED_FILES_LEVEL, MOUNTS_LEVEL,
-    NETWORK_LEVEL, OPTIONS_LEVEL, PIPELINE_LEVEL, PROJECT_LEVEL, SAFETY_LEVEL, SECRETS_LEVEL, SHARING_LEVEL,
-    SHELL_LEVEL, SITE_LEVEL, TASK_LIMITS_LEVEL, TOLERANCE_LEVEL, TREES_LEVEL, TRUST_LEVEL, USAGE_LEVEL,
-    VERIFICATION_LEVEL, WATCH_LEVEL,
-};
+use crate::model::level::{LAB_LEVEL, SAFETY_LEVEL, SHELL_LEVEL};
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
 use crate::model::unix_user::{RunAs, UnixUser};
@@ -102,68 +96,68 @@ macro_rules! task_options {
 task_options! {
     workers: {
         /// The time between `SIGTERM` and `SIGKILL` when an attempt is stopped, in milliseconds.
-        stop_grace_ms: u64 = StopGrace, since OPTIONS_LEVEL;
+        stop_grace_ms: u64 = StopGrace, since 9;
         /// Runs the task at the isolation level `limits`, with these caps.
-        limits: TaskLimits = Limits, since TASK_LIMITS_LEVEL;
+        limits: TaskLimits = Limits, since 11;
         /// Runs the task at the isolation level `full`. Such a task also has the option `limits`.
-        full_isolation: () = FullIsolation, since FULL_ISOLATION_LEVEL;
+        full_isolation: () = FullIsolation, since 17;
         /// Gives the task secrets of its tenant.
-        secrets: TaskSecrets = Secrets, since SECRETS_LEVEL;
+        secrets: TaskSecrets = Secrets, since 18;
         /// Shows the task these directories of its worker. Such a task also has the option `full_isolation`.
-        mounts: TaskMounts = Mounts, since MOUNTS_LEVEL;
+        mounts: TaskMounts = Mounts, since 18;
         /// Shows the task the content of these archives, sorted by place. Such a task also has the option
         /// `full_isolation`.
-        trees: Vec<TaskTree> = Trees, since TREES_LEVEL;
+        trees: Vec<TaskTree> = Trees, since 18;
         /// Gives a task at the isolation level `full` a gateway to public addresses.
-        internet: () = Internet, since NETWORK_LEVEL;
+        internet: () = Internet, since 18;
         /// Gives a task at the isolation level `full` the network of its worker. Below that level it has it anyway.
-        host_network: () = HostNetwork, since NETWORK_LEVEL;
+        host_network: () = HostNetwork, since 18;
         /// Makes the group a part of an array: its tasks have these indexes, and the items at these positions.
-        array_part: ArrayPart = ArrayPart, since ARRAY_PART_LEVEL;
+        array_part: ArrayPart = ArrayPart, since 34;
         /// Directories for the working directory.
-        directories: Vec<InputDirectory> = Directories, since DIRECTORY_LEVEL;
+        directories: Vec<InputDirectory> = Directories, since 35;
         /// Patterns of output files that need no match.
-        optional_outputs: Vec<String> = OptionalOutputs, since DIRECTORY_LEVEL;
+        optional_outputs: Vec<String> = OptionalOutputs, since 35;
         /// The layers that the archive of its image names and does not contain.
-        image_layers: Vec<BlobReference> = ImageLayers, since INPUTS_LEVEL;
+        image_layers: Vec<BlobReference> = ImageLayers, since 35;
         /// Further dependencies of its stage.
-        links: StageLinks = Links, since PIPELINE_LEVEL;
+        links: StageLinks = Links, since 35;
         /// Gives the task its item in variables and in words of its command.
-        placeholders: Placeholders = Placeholders, since PIPELINE_LEVEL;
+        placeholders: Placeholders = Placeholders, since 35;
         /// Makes the group a gang of this many members.
-        gang: u32 = Gang, since SHARING_LEVEL;
+        gang: u32 = Gang, since 35;
         /// Gives the task a directory whose last complete state its next attempt finds.
-        resume: () = Resume, since SHARING_LEVEL;
+        resume: () = Resume, since 35;
         /// The task needs only a part of its 1 GPU.
-        card_part: CardPart = CardPart, since SHARING_LEVEL;
+        card_part: CardPart = CardPart, since 35;
         /// The addresses of the gang's members. Only assignments have it.
-        rendezvous: Rendezvous = Rendezvous, since SHARING_LEVEL;
+        rendezvous: Rendezvous = Rendezvous, since 35;
         /// The state with which the attempt begins. Only assignments have it.
-        saved_state: DirectoryReference = SavedState, since SHARING_LEVEL;
+        saved_state: DirectoryReference = SavedState, since 35;
         /// The GPU of which the attempt has a part, named by the first attempt on it. Only assignments have it.
-        shared_card: AttemptId = SharedCard, since SHARING_LEVEL;
+        shared_card: AttemptId = SharedCard, since 35;
         /// The directory in which the program starts: one of the worker, or one below the attempt's own.
-        workdir: String = Workdir, since BATCH_LEVEL;
+        workdir: String = Workdir, since 35;
         /// Sends the program a signal before its timeout.
-        warning: TimeoutWarning = Warning, since BATCH_LEVEL;
+        warning: TimeoutWarning = Warning, since 35;
         /// Lets an attempt return its task to the queue.
-        requeue: () = Requeue, since BATCH_LEVEL;
+        requeue: () = Requeue, since 35;
         /// The number of earlier attempts that have run, for a task with `requeue`. Only assignments have it.
-        restarts: u32 = Restarts, since BATCH_LEVEL;
+        restarts: u32 = Restarts, since 35;
         /// Gives the task the secret variables with this id.
-        secret_env: Digest = SecretEnv, since BATCH_LEVEL;
+        secret_env: Digest = SecretEnv, since 35;
         /// The program is the worker's own binary.
-        own_binary: () = OwnBinary, since BATCH_LEVEL;
+        own_binary: () = OwnBinary, since 35;
         /// The exact paths of the outputs in the working directory, ascending, instead of patterns. `.` is all of it.
-        output_paths: Vec<String> = OutputPaths, since BUILD_LEVEL;
+        output_paths: Vec<String> = OutputPaths, since 35;
         /// The task does not see its position in its array, so its manifest and its cache key follow its item.
-        no_index: () = NoIndex, since ITEM_LEVEL;
+        no_index: () = NoIndex, since 36;
         /// The item also replaces placeholders in variables and in outputs.
-        placeholders_everywhere: () = PlaceholdersEverywhere, since ITEM_LEVEL;
+        placeholders_everywhere: () = PlaceholdersEverywhere, since 36;
         /// The archives of its environment, the lowest first.
-        environment_layers: Vec<BlobReference> = EnvironmentLayers, since PROJECT_LEVEL;
+        environment_layers: Vec<BlobReference> = EnvironmentLayers, since 36;
         /// Runs the task as the Unix user of its submitter, at every isolation level. Only servers set it.
-        run_as: RunAs = RunAs, since SITE_LEVEL;
+        run_as: RunAs = RunAs, since 36;
         /// Gives the task the `~/.cache` that earlier tasks of its submitter have left on the worker.
         download_cache: Box<DownloadCache> = DownloadCache, since SHELL_LEVEL;
         /// Keeps the task away from other attempts, from Grey's files and from the worker's account, at every isolation
@@ -176,23 +170,23 @@ task_options! {
     }
     hints: {
         /// The task names its CPUs, so the thread pools of its programs get that size.
-        sized_pools: () = SizedPools, since USAGE_LEVEL;
+        sized_pools: () = SizedPools, since 35;
         /// The cluster takes a directory in place of more output files than a result lists.
-        large_outputs: () = LargeOutputs, since DIRECTORY_LEVEL;
+        large_outputs: () = LargeOutputs, since 35;
         /// The result of a cached task says what it has read, and on which architecture.
-        read_check: ReadCheck = ReadCheck, since WATCH_LEVEL;
+        read_check: ReadCheck = ReadCheck, since 36;
         /// The task's standard input is a socket that brings the connections of its tenant.
-        channel: () = Channel, since ENTERING_LEVEL;
+        channel: () = Channel, since 36;
         /// The Unix user of a task that is separated, or at the isolation level `full`. Only assignments have it.
-        user: UnixUser = User, since TRUST_LEVEL;
+        user: UnixUser = User, since 36;
         /// The report of a cancelled attempt has its output files. The cluster refuses it as a result all the same.
-        keep_on_cancel: () = KeepOnCancel, since PROJECT_LEVEL;
+        keep_on_cancel: () = KeepOnCancel, since 36;
         /// The worker gives each attempt a token of the API.
-        api_access: () = ApiAccess, since SITE_LEVEL;
+        api_access: () = ApiAccess, since 36;
         /// The name that the cluster has for the attempt's worker. Only assignments have it.
-        worker_name: Arc<str> = WorkerName, since SITE_LEVEL;
+        worker_name: Arc<str> = WorkerName, since 36;
         /// The names of the workers of the gang's members, by rank. Only assignments have it.
-        gang_names: Arc<[Arc<str>]> = GangNames, since SITE_LEVEL;
+        gang_names: Arc<[Arc<str>]> = GangNames, since 36;
         /// The modification times of its input files and of the entries of its directories.
         input_times: Box<BlobReference> = InputTimes, since SHELL_LEVEL;
         /// Its result lists the paths that it has removed from its project, and the times of its output files.
@@ -209,72 +203,72 @@ task_options! {
     cluster: {
         /// Nodes and owners on which the task must not run, as ascending digests of parties. The re-executions of one
         /// task also avoid one another: an assignment adds its party to the others, and its loss removes it.
-        avoided_nodes: Vec<Digest> = 3, since VERIFICATION_LEVEL;
+        avoided_nodes: Vec<Digest> = 3, since 14;
         /// The number of re-executions that verify the task's result at its end.
-        reexecutions: u16 = 4, since VERIFICATION_LEVEL;
+        reexecutions: u16 = 4, since 14;
         /// The jobs that the whole job waits for, ascending. The first group of a job has them.
-        after_jobs: Vec<AfterJob> = 15, since AUTOMATION_LEVEL;
+        after_jobs: Vec<AfterJob> = 15, since 19;
         /// The job whose result cancelled the whole job. The state sets it in the first group.
-        unmet_job: JobId = 16, since AUTOMATION_LEVEL;
+        unmet_job: JobId = 16, since 19;
         /// The webhook of the job. Only the first group of tasks has it.
-        webhook: JobWebhook = 18, since AUTOMATION_LEVEL;
+        webhook: JobWebhook = 18, since 19;
         /// The size of the files that only the job's lists of items name. The proposer sets it in the first group,
         /// because the state cannot read lists.
-        listed_bytes: u64 = 19, since LISTED_FILES_LEVEL;
+        listed_bytes: u64 = 19, since 28;
         /// A fixed tolerance of each attempt for lost contact, in milliseconds.
-        disconnect_ms: u64 = 21, since TOLERANCE_LEVEL;
+        disconnect_ms: u64 = 21, since 35;
         /// The largest blobs that only the job's lists and directories name. `listed_bytes` then has the others.
-        listed_blobs: Arc<[BlobReference]> = 25, since INPUTS_LEVEL;
+        listed_blobs: Arc<[BlobReference]> = 25, since 35;
         /// The size of the job's logs and that of its output files. The state sets them in the first group of its record.
-        output_bytes: (u64, u64) = 26, since INPUTS_LEVEL;
+        output_bytes: (u64, u64) = 26, since 35;
         /// The task is looked up in the result cache before it is placed.
-        cache: () = 29, since PIPELINE_LEVEL;
+        cache: () = 29, since 35;
         /// The number of the job's cache hits. The state sets it in the first group of its record.
-        cached_tasks: u64 = 30, since PIPELINE_LEVEL;
+        cached_tasks: u64 = 30, since 35;
         /// No other task preempts its attempts.
-        non_preemptible: () = 37, since SHARING_LEVEL;
+        non_preemptible: () = 37, since 35;
         /// The task may preempt attempts of its own tenant that have a lower priority.
-        preempts: () = 38, since SHARING_LEVEL;
+        preempts: () = 38, since 35;
         /// Words that the model of its GPUs must have.
-        gpu_model: String = 39, since SHARING_LEVEL;
+        gpu_model: String = 39, since 35;
         /// The least memory of each of its GPUs, in bytes.
-        gpu_memory_bytes: u64 = 40, since SHARING_LEVEL;
+        gpu_memory_bytes: u64 = 40, since 35;
         /// The result of its gang. The state sets it.
-        gang_end: GangEnd = 41, since SHARING_LEVEL;
+        gang_end: GangEnd = 41, since 35;
         /// The variables of `secret_env`. Only submissions have it, in the first group with that id.
-        sealed_env: Box<SealedVariables> = 48, since BATCH_LEVEL;
+        sealed_env: Box<SealedVariables> = 48, since 35;
         /// Those of `after_jobs` that must not succeed, ascending.
-        after_failure: Vec<JobId> = 49, since BATCH_LEVEL;
+        after_failure: Vec<JobId> = 49, since 35;
         /// The lookup of a task with `cache` misses, so that its result replaces an earlier one.
-        refresh: () = 51, since BUILD_LEVEL;
+        refresh: () = 51, since 35;
         /// The task holds a client's own result as its standard input, and has this key in the cache.
-        unproved_key: Digest = 52, since BUILD_LEVEL;
+        unproved_key: Digest = 52, since 35;
         /// An array over output files succeeds if there are none.
-        allow_empty: () = 55, since ITEM_LEVEL;
+        allow_empty: () = 55, since 36;
         /// An array over output files does not count as complete if a task before it did not succeed. Its links let it
         /// run on the files of the others.
-        keep_going: () = 56, since ITEM_LEVEL;
+        keep_going: () = 56, since 36;
         /// The array had no items, so the task that stands for it has succeeded without an attempt. The state sets it.
-        was_empty: () = 57, since ITEM_LEVEL;
+        was_empty: () = 57, since 36;
         /// The job repeats only a part of another one. The proposer sets it.
-        partial_rerun: PartialRerun = 58, since ITEM_LEVEL;
+        partial_rerun: PartialRerun = 58, since 36;
         /// Nobody may enter its attempts.
-        no_entering: () = 59, since ENTERING_LEVEL;
+        no_entering: () = 59, since 36;
         /// The timeout of a cached task with `warning` was changed, in this group. The state sets it.
-        retimed: () = 60, since ENTERING_LEVEL;
+        retimed: () = 60, since 36;
         /// Asks for the flags of the statement, and says whether the attempt begins as entered. No group has it: the
         /// state adds it to the assignments of workers with [`Ability::TrackEntering`].
-        entered: Entered = 61, since ENTERING_LEVEL;
+        entered: Entered = 61, since 36;
         /// The task has the same result on every worker, so samples may check it.
-        reproducible: () = 62, since TRUST_LEVEL;
+        reproducible: () = 62, since 36;
         /// The submitter's count of the job's work. The state sets it in the first group.
-        tally: Box<WorkTally> = 72, since PROJECT_LEVEL;
+        tally: Box<WorkTally> = 72, since 36;
         /// The token from which a task with `api_access` has its right. Only submissions have it.
-        grantor: Box<Digest> = 79, since SITE_LEVEL;
+        grantor: Box<Digest> = 79, since 36;
         /// The CPU that its worker must have.
-        architecture: Architecture = 69, since PROJECT_LEVEL;
+        architecture: Architecture = 69, since 36;
         /// Further rules for its worker, and for those of its gang.
-        placement: Arc<PlacementRules> = 81, since SITE_LEVEL;
+        placement: Arc<PlacementRules> = 81, since 36;
         /// The people who have cancelled tasks of this group, earliest first. The state sets it.
         cancellations: Arc<[Cancellation]> = 91, since LAB_LEVEL;
     }

@@ -10,9 +10,9 @@ use super::trees::TaskTree;
 pub enum ReadCheck {
     /// Any result with its key. The task is not watched.
     Off,
-    /// A result whose reads are unchanged, or one of a release that watches nothing.
+    /// A result whose reads are unchanged.
     On,
-    /// Only a result whose reads are unchanged.
+    /// The same as `On`. Stored tasks have both.
     Strict,
 }
 

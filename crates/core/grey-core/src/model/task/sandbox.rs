@@ -16,10 +16,10 @@ pub enum SandboxLevel {
     /// A separate pid namespace. The end of its init ends every descendant.
     PidNamespace,
     /// Also enforced limits of memory, CPU time, processes, disk and open files. Reports of this level need
-    /// [`crate::TASK_LIMITS_LEVEL`]. Specifications and registrations state it by a tagged option.
+    /// level 11. Specifications and registrations state it by a tagged option.
     Limits,
     /// Also a private root file system, a user or user namespace of the attempt's own, no capabilities, a system-call
-    /// filter, and no network. Reports of this level need [`crate::FULL_ISOLATION_LEVEL`]. Specifications and
+    /// filter, and no network. Reports of this level need level 17. Specifications and
     /// registrations state it by a tagged option.
     Full,
 }

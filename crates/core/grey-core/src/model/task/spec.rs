@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use super::constraint::{Constraints, Devices};
 use super::options::SpecOptions;
 use crate::model::ids::TaskId;
-use crate::model::level::AUTOMATION_LEVEL;
 
 /// Resources in integers, as a task requires, a worker has or a tenant uses them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
@@ -207,7 +206,7 @@ impl TaskSpec {
     pub(crate) fn feature_level(&self) -> u16 {
         let of_options = self.tail_level();
         let is_due = |(name, _): &(String, String)| name == DUE_VARIABLE;
-        if self.environment.iter().any(is_due) { of_options.max(AUTOMATION_LEVEL) } else { of_options }
+        if self.environment.iter().any(is_due) { of_options.max(19) } else { of_options }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The rights of jobs, and the aliases and members of tenants.
 
 use grey_core::{
-    AttemptId, Command, CreateTenant, CreateToken, Entry, Epoch, Outcome, Person, RevokeToken, SITE_LEVEL,
+    AttemptId, Command, CreateTenant, CreateToken, Entry, Epoch, Outcome, Person, RevokeToken,
     SetTenantAliases, SetTenantMember, TenantId, TokenRole, TokenRow,
 };
 use grey_proof::Digest;
@@ -94,7 +94,7 @@ fn published_bytes_stay_the_same() {
     for (command, kind, body) in
         [(aliases(2, &["A"]), 130, &b"\x02\x01\x01A"[..]), (member(login), 131, &b"\x02\x01\x03a:b\x01"[..])]
     {
-        assert_eq!(command.feature_level(), SITE_LEVEL);
+        assert_eq!(command.feature_level(), 36);
         let bytes = Entry { time_ms: 0, command }.encode().unwrap();
         assert_eq!((bytes[2], &bytes[12..]), (kind, body));
     }

@@ -2,9 +2,8 @@
 
 use grey_core::{
     Abilities, Ability, Answer, Command, CreateWorkerToken, Effect, EnrolFounder, ForgetNode, JoinTokenRow,
-    NodeRole, NodeStanding, Rejection, SetNodeStanding, SetTenantOwners, Shape, Submit, TRUST_LEVEL, TaskId,
-    TenantId, TermsFields, TokenRole, WorkerId, WorkerTerms, WorkerTokenRow, demand, limits, machines_for,
-    plan, steal,
+    NodeRole, NodeStanding, Rejection, SetNodeStanding, SetTenantOwners, Shape, Submit, TaskId, TenantId,
+    TermsFields, TokenRole, WorkerId, WorkerTerms, WorkerTokenRow, demand, limits, machines_for, plan, steal,
 };
 use grey_proof::{Certificate, Digest, Role, SigningKey, tier_with_owner};
 
@@ -41,7 +40,7 @@ fn join(
     let row =
         WorkerTokenRow { token, uses_left: Some(1), terms: WorkerTerms { added, ..WorkerTerms::default() } };
     let create = Command::CreateWorkerToken(CreateWorkerToken { row });
-    assert_eq!(create.feature_level() == TRUST_LEVEL, owner.is_some());
+    assert_eq!(create.feature_level() == 36, owner.is_some());
     cluster.apply(create)?;
     let mut node = new_node(seed, NodeRole::Worker);
     node.certificate.1 = certificate(owner);

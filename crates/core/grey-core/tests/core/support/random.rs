@@ -1,19 +1,17 @@
 //! Random commands that are often valid.
 
 use grey_core::{
-    APPRAISAL_LEVEL, AUTOMATION_LEVEL, AbandonVerification, Abilities, Ability, AdmitNode, AppraiseNode,
-    AttemptId, BlobReference, Cancel, Command, Content, CordonNode, CreateJoinToken, CreateTenant,
-    CreateToken, DeleteContent, EnrolFounder, Entry, Epoch, FinishSecretsKey, Finished, FlowSubmission,
-    ForgetNode, GroupSubmission, IdempotencyKey, JobId, JobWebhook, JoinTokenRow, LockSecrets, LoseWorker,
-    MOUNTS_LEVEL, NodeRole, NodeStanding, NodeVersion, OPTIONS_LEVEL, Outcome, QuotaResource,
-    RESOURCE_QUOTA_LEVEL, RaiseFeatureLevel, RateLimit, Recover, RecoverySource, ReleaseStorage,
-    RemoveSecret, RenewNode, ReplaceSecretsKey, Retained, Retries, RevokeJoinToken, RevokeToken, Revoked,
-    SECRETS_LEVEL, SHARING_LEVEL, STORAGE_LEVEL, SandboxLevel, SetIsolation, SetIssuingAuthority, SetNetwork,
-    SetNodeAddress, SetNodeStanding, SetNodeVersion, SetResourceQuota, SetRetention, SetSecret,
-    SetServiceHalfLife, SetSpare, SetTenantQuota, SetTenantSuspended, SetTrustPolicy, StageSubmission,
-    StartVerification, State, StoredBytes, Submit, SuspectWorker, TOLERANCE_LEVEL, TRUST_LEVEL, Target,
-    TaskId, TaskNetwork, TaskRange, TaskSecrets, TaskTree, TenantId, Tier, TokenRole, TokenRow,
-    VERIFICATION_LEVEL, VerifyTask, Worker, WorkerId, plan,
+    AbandonVerification, Abilities, Ability, AdmitNode, AppraiseNode, AttemptId, BlobReference, Cancel,
+    Command, Content, CordonNode, CreateJoinToken, CreateTenant, CreateToken, DeleteContent, EnrolFounder,
+    Entry, Epoch, FinishSecretsKey, Finished, FlowSubmission, ForgetNode, GroupSubmission, IdempotencyKey,
+    JobId, JobWebhook, JoinTokenRow, LockSecrets, LoseWorker, NodeRole, NodeStanding, NodeVersion, Outcome,
+    QuotaResource, RaiseFeatureLevel, RateLimit, Recover, RecoverySource, ReleaseStorage, RemoveSecret,
+    RenewNode, ReplaceSecretsKey, Retained, Retries, RevokeJoinToken, RevokeToken, Revoked, SandboxLevel,
+    SetIsolation, SetIssuingAuthority, SetNetwork, SetNodeAddress, SetNodeStanding, SetNodeVersion,
+    SetResourceQuota, SetRetention, SetSecret, SetServiceHalfLife, SetSpare, SetTenantQuota,
+    SetTenantSuspended, SetTrustPolicy, StageSubmission, StartVerification, State, StoredBytes, Submit,
+    SuspectWorker, Target, TaskId, TaskNetwork, TaskRange, TaskSecrets, TaskTree, TenantId, Tier, TokenRole,
+    TokenRow, VerifyTask, Worker, WorkerId, plan,
 };
 use grey_proof::Digest;
 use proptest::prelude::*;
@@ -96,7 +94,7 @@ pub fn entry_for(state: &State, step: &Step, number: u64) -> Entry {
     let command = match step {
         Step::Submit { groups, key, tenant } => {
             let body = with_secrets(state, random_submit(groups, *key, *tenant));
-            let is_newest = state.feature_level() >= AUTOMATION_LEVEL;
+            let is_newest = state.feature_level() >= 19;
             Command::Submit(if is_newest { automation::with_dependencies(state, body) } else { body })
         }
         Step::Register { node, restart, hold, slots } => {
@@ -158,36 +156,33 @@ pub fn entry_for(state: &State, step: &Step, number: u64) -> Entry {
         }
         Step::Identity { kind, seed, other, late_ms } => random_identity(*kind, *seed, *other, *late_ms),
         // Below its feature level this command halts an earlier version, so the leader never proposes it there.
-        Step::Quota { .. } if state.feature_level() < RESOURCE_QUOTA_LEVEL => Command::Tick,
+        Step::Quota { .. } if state.feature_level() < 12 => Command::Tick,
         Step::Quota { tenant, limited, amount } => random_quota(*tenant, *limited, *amount),
-        Step::Storage { .. } if state.feature_level() < STORAGE_LEVEL => Command::Tick,
+        Step::Storage { .. } if state.feature_level() < 13 => Command::Tick,
         Step::Storage { kind, number, ms } => random_storage(*kind, *number, *ms),
-        Step::Upload { .. } if state.feature_level() < TRUST_LEVEL => Command::Tick,
+        Step::Upload { .. } if state.feature_level() < 36 => Command::Tick,
         Step::Upload { kind, tenant, number, ms } => {
             random_uploads::command(*kind, TenantId(*tenant), *number, *ms)
         }
-        Step::Verify { .. } if state.feature_level() < VERIFICATION_LEVEL => Command::Tick,
+        Step::Verify { .. } if state.feature_level() < 14 => Command::Tick,
         Step::Verify { kind, number, count } => random_verification(state, *kind, *number, *count),
-        Step::Appraise { .. } if state.feature_level() < APPRAISAL_LEVEL => Command::Tick,
+        Step::Appraise { .. } if state.feature_level() < 15 => Command::Tick,
         Step::Appraise { node, tier } => random_appraisal(*node, *tier),
-        Step::Secret { .. } if state.feature_level() < SECRETS_LEVEL => Command::Tick,
+        Step::Secret { .. } if state.feature_level() < 18 => Command::Tick,
         Step::Secret { kind, tenant, name, key } => random_secret(state, *kind, *tenant, *name, *key),
-        Step::Schedule { .. } if state.feature_level() < AUTOMATION_LEVEL => Command::Tick,
+        Step::Schedule { .. } if state.feature_level() < 19 => Command::Tick,
         Step::Schedule { kind, name, number } => automation::random_schedule(state, *kind, *name, *number),
-        Step::Webhook { .. } if state.feature_level() < AUTOMATION_LEVEL => Command::Tick,
+        Step::Webhook { .. } if state.feature_level() < 19 => Command::Tick,
         Step::Webhook { number, kind } => automation::random_webhook(state, *number, *kind),
-        Step::Contact { .. } if state.feature_level() < TOLERANCE_LEVEL => Command::Tick,
+        Step::Contact { .. } if state.feature_level() < 35 => Command::Tick,
         Step::Contact { kind, worker, ms } => random_contact::command(state, *kind, *worker, *ms),
-        Step::Share { .. } if state.feature_level() < SHARING_LEVEL => Command::Tick,
+        Step::Share { .. } if state.feature_level() < 35 => Command::Tick,
         Step::Share { kind, number } => random_sharing::command(state, *kind, *number),
         Step::Tick { .. } => Command::Tick,
     };
     let level = state.feature_level();
-    let command = if level < OPTIONS_LEVEL || matches!(step, Step::Share { .. }) {
-        command
-    } else {
-        with_options(command, level)
-    };
+    let command =
+        if level < 9 || matches!(step, Step::Share { .. }) { command } else { with_options(command, level) };
     let ms = if let Step::Tick { ms } = step { u64::from(*ms) } else { number };
     Entry { time_ms: state.meta().time_ms + ms, command }
 }
@@ -212,7 +207,7 @@ fn random_secret(state: &State, kind: u8, tenant: u32, name: u8, key: u8) -> Com
     let key = key / 10;
     let next = state.next_secrets_key().map(|row| row.id);
     match kind {
-        8 if state.feature_level() < AUTOMATION_LEVEL => Command::Tick,
+        8 if state.feature_level() < 19 => Command::Tick,
         8 => Command::ReplaceSecretsKey(ReplaceSecretsKey { key: Digest([key + 1; 32]) }),
         9 | 10 if next.is_some() => secrets_key::reencrypted(state, kind == 9),
         11 if next.is_some() => Command::FinishSecretsKey(FinishSecretsKey { key: next.unwrap() }),
@@ -231,7 +226,7 @@ fn random_secret(state: &State, kind: u8, tenant: u32, name: u8, key: u8) -> Com
 fn with_secrets(state: &State, mut body: Submit) -> Submit {
     let Some((name, _)) = state.secrets_of(body.tenant).next() else { return body };
     let (variables, files) = (vec![name.to_owned()], Vec::new());
-    if let Some(group) = body.groups.first_mut().filter(|_| state.feature_level() >= AUTOMATION_LEVEL) {
+    if let Some(group) = body.groups.first_mut().filter(|_| state.feature_level() >= 19) {
         let url = format!("https://{}.example", group.count % 4);
         group.spec.options.webhook =
             (!group.count.is_multiple_of(3)).then(|| JobWebhook { url, secret: name.to_owned() });
@@ -281,11 +276,11 @@ fn random_verification(state: &State, kind: u8, number: u8, count: u8) -> Comman
         1 if ended() => {
             Command::AbandonVerification(AbandonVerification { task, reason: "no inputs".to_owned() })
         }
-        _ if state.feature_level() >= grey_core::TRUST_LEVEL && state.sampling().is_none() => {
+        _ if state.feature_level() >= 36 && state.sampling().is_none() => {
             let sampling = Some(grey_core::Sampling { floor_ppm: 500_000, key: [number; 32] });
             Command::SetSampling(grey_core::SetSampling { sampling })
         }
-        _ if state.feature_level() >= grey_core::TRUST_LEVEL && !requested.is_empty() => {
+        _ if state.feature_level() >= 36 && !requested.is_empty() => {
             let tasks = &state.check_batches(task, 8).0[0].tasks;
             grey_core::CheckBatch::command(tasks, submit(vec![(spec("again"), 1); tasks.len()]))
         }
@@ -302,19 +297,19 @@ fn with_options(mut command: Command, level: u16) -> Command {
         Command::Submit(body) => {
             let chosen = body.groups.iter_mut().filter(|group| group.count.is_multiple_of(3));
             chosen.for_each(|group| group.spec.options.stop_grace_ms = Some(group.count.into()));
-            if level >= VERIFICATION_LEVEL {
+            if level >= 14 {
                 let chosen = body.groups.iter_mut().filter(|group| group.count.is_multiple_of(4));
                 chosen.for_each(|group| group.spec.options.reexecutions = Some(1 + group.count as u16 / 8));
             }
-            if level >= grey_core::TRUST_LEVEL {
+            if level >= 36 {
                 let chosen = body.groups.iter_mut().filter(|group| group.count % 5 == 1);
                 chosen.for_each(|group| group.spec.options.reproducible = Some(()));
             }
-            if level >= grey_core::PROJECT_LEVEL {
+            if level >= 36 {
                 let chosen = body.groups.iter_mut().filter(|group| group.count % 2 == 1);
                 chosen.for_each(|group| group.spec.options.keep_on_cancel = Some(()));
             }
-            if level >= grey_core::SITE_LEVEL {
+            if level >= 36 {
                 let chosen = body
                     .groups
                     .iter_mut()
@@ -327,11 +322,11 @@ fn with_options(mut command: Command, level: u16) -> Command {
                         (Some(()), Some(Box::new(grey_core::OWNER_GRANTOR)));
                 }
             }
-            if level >= TOLERANCE_LEVEL {
+            if level >= 35 {
                 let chosen = body.groups.iter_mut().filter(|group| group.count.is_multiple_of(7));
                 chosen.for_each(|group| group.spec.options.disconnect_ms = Some(20_000));
             }
-            if level >= MOUNTS_LEVEL {
+            if level >= 18 {
                 let chosen = body.groups.iter_mut().filter(|group| group.count.is_multiple_of(5));
                 chosen.for_each(|group| {
                     group.spec = mounting(group.spec.clone(), "data", false);
@@ -341,11 +336,11 @@ fn with_options(mut command: Command, level: u16) -> Command {
             }
         }
         Command::RegisterWorker(body) if body.node.0[0] % 2 == 1 => {
-            let tolerates = level >= TOLERANCE_LEVEL;
+            let tolerates = level >= 35;
             body.abilities = Abilities::for_all_options()
                 .with(tolerates.then_some(Ability::Tolerance))
                 .with((tolerates && body.slots.is_multiple_of(2)).then_some(Ability::Successor))
-                .with((level >= SHARING_LEVEL).then_some(Ability::Interruption))
+                .with((level >= 35).then_some(Ability::Interruption))
                 .sorted();
             body.labels.insert(0, ("grey.mount/data".to_owned(), "ro one *".to_owned()));
         }

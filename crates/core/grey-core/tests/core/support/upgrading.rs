@@ -3,12 +3,10 @@
 use std::ops::RangeInclusive;
 
 use grey_core::{
-    ARRAY_PART_LEVEL, AUDIT_LEVEL, AUTOMATION_LEVEL, AdmitNode, ArrayPart, AttemptId, Cancel, Command,
-    CreateJoinToken, CreateLoginToken, CreateTenant, EXEC_LEVEL, EnrolFounder, Entry, Epoch, ExecEvent,
-    FULL_ISOLATION_LEVEL, JoinTokenRow, LISTED_FILES_LEVEL, LoginNonce, NodeRole, NodeVersion, Outcome,
-    RESOURCE_QUOTA_LEVEL, RaiseFeatureLevel, RecordExec, RecordRefusals, Refusals, Requester,
-    STATEMENT_V2_LEVEL, STORAGE_LEVEL, SandboxLevel, SetIsolation, SetNodeVersion, State, StatementVersion,
-    TASK_LIMITS_LEVEL, Target, TaskId, TenantId, TokenRole, TokenRow, apply,
+    AdmitNode, ArrayPart, AttemptId, Cancel, Command, CreateJoinToken, CreateLoginToken, CreateTenant,
+    EnrolFounder, Entry, Epoch, ExecEvent, JoinTokenRow, LoginNonce, NodeRole, NodeVersion, Outcome,
+    RaiseFeatureLevel, RecordExec, RecordRefusals, Refusals, Requester, SandboxLevel, SetIsolation,
+    SetNodeVersion, State, StatementVersion, Target, TaskId, TenantId, TokenRole, TokenRow, apply,
 };
 use grey_proof::Digest;
 use proptest::prelude::*;
@@ -126,9 +124,9 @@ impl Cluster {
                 self.propose(Command::SetIsolation(SetIsolation { tenant: id, least: None }));
             }
         }
-        if level >= RESOURCE_QUOTA_LEVEL {
+        if level >= 12 {
             for limited in 0..7 {
-                let has_limit = limited != 5 && (limited < 6 || level >= STORAGE_LEVEL);
+                let has_limit = limited != 5 && (limited < 6 || level >= 13);
                 if has_limit && self.draw(0..2) == 0 {
                     self.take(&Step::Quota { tenant: 0, limited, amount: None });
                 }
@@ -203,14 +201,14 @@ impl Cluster {
                     run.usage[0].duration_us = self.draw(1_000u64..5_000_000);
                     run.usage[0].started_at_ms = WALL_MS + self.state.meta().time_ms;
                     match chance % 16 {
-                        0 if level >= TASK_LIMITS_LEVEL => run.result.sandbox = SandboxLevel::Limits,
-                        1 if level >= FULL_ISOLATION_LEVEL => run.result.sandbox = SandboxLevel::Full,
+                        0 if level >= 11 => run.result.sandbox = SandboxLevel::Limits,
+                        1 if level >= 17 => run.result.sandbox = SandboxLevel::Full,
                         2 => run.result.outcome = Outcome::InputRefused,
                         3..10 => run.result.outcome = Outcome::Exited(0),
                         _ => {}
                     }
                 }
-                if let Some(signed) = body.signed.as_mut().filter(|_| level >= STATEMENT_V2_LEVEL) {
+                if let Some(signed) = body.signed.as_mut().filter(|_| level >= 16) {
                     signed.version = StatementVersion::V2;
                 }
                 if chance.is_multiple_of(23) {
@@ -218,14 +216,12 @@ impl Cluster {
                 }
             }
             Command::Submit(body) => {
-                body.within_quota = level >= RESOURCE_QUOTA_LEVEL && chance.is_multiple_of(7);
+                body.within_quota = level >= 12 && chance.is_multiple_of(7);
                 if let Some(group) = body.groups.first_mut() {
                     let mut part = ArrayPart::default();
                     part.push(0, 7);
-                    group.spec.options.array_part =
-                        (level >= ARRAY_PART_LEVEL && chance < 64).then_some(part);
-                    group.spec.options.listed_bytes =
-                        (level >= LISTED_FILES_LEVEL && chance > 192).then_some(5_000);
+                    group.spec.options.array_part = (level >= 34 && chance < 64).then_some(part);
+                    group.spec.options.listed_bytes = (level >= 28 && chance > 192).then_some(5_000);
                 }
             }
             // Suspensions and recoveries would leave most levels without work.
@@ -242,19 +238,19 @@ impl Cluster {
     fn record(&self, chance: u8) -> Command {
         let level = self.state.feature_level();
         match chance % 3 {
-            0 if level >= AUDIT_LEVEL => {
+            0 if level >= 10 => {
                 let (action, code) = ("POST /v1/jobs".to_owned(), "forbidden".to_owned());
                 let refusals = Refusals { requester: self.requester(), action, code, count: 2 };
                 Command::RecordRefusals(RecordRefusals { refusals: vec![refusals] })
             }
-            1 if level >= EXEC_LEVEL => Command::RecordExec(RecordExec {
+            1 if level >= 18 => Command::RecordExec(RecordExec {
                 tenant: TENANT,
                 attempt: AttemptId { task: TaskId(1), epoch: Epoch(1) },
                 program: "sh".to_owned(),
                 event: [ExecEvent::Begun, ExecEvent::Ended(None), ExecEvent::Ended(Some(1))]
                     [usize::from(chance / 3 % 3)],
             }),
-            2 if level >= AUTOMATION_LEVEL => Command::CreateLoginToken(Box::new(CreateLoginToken {
+            2 if level >= 19 => Command::CreateLoginToken(Box::new(CreateLoginToken {
                 token: token(chance),
                 issuer: "https://id.example".to_owned(),
                 subject: "somebody".to_owned(),

@@ -1,8 +1,6 @@
 //! Samples, votes, and verifications of large arrays.
 
-use grey_core::{
-    CheckBatch, ClearSuspicion, OpenDeferred, ResultFacts, Sampling, SetSampling, TRUST_LEVEL, VerdictLeaf,
-};
+use grey_core::{CheckBatch, ClearSuspicion, OpenDeferred, ResultFacts, Sampling, SetSampling, VerdictLeaf};
 
 use super::*;
 
@@ -169,14 +167,14 @@ fn verifications_beyond_the_limit_are_deferred_until_there_is_room() {
 
 #[test]
 fn upgrade_moves_verdicts_to_the_log_and_finishes_open_verifications() {
-    let mut state = cluster_at(TRUST_LEVEL - 1, 2);
+    let mut state = cluster_at(35, 2);
     assert_eq!(run(&mut state, (verified("same"), 1), |_, _| 0), []);
     run(&mut state, (verified("other"), 1), |_, task| task.0);
     applied(&mut state, Command::Submit(submit(vec![(verified("open"), 2)]))).answer.unwrap();
     round(&mut state, &|_, _| 0);
     start(&mut state, TaskId(5));
     applied(&mut state, Command::Submit(submit(vec![(verified("waiting"), 1)]))).answer.unwrap();
-    let raised = applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(TRUST_LEVEL)));
+    let raised = applied(&mut state, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(36)));
     let moved: Vec<_> = leaves(&raised).iter().map(|leaf| (leaf.task.0, leaf.verdict)).collect();
     assert_eq!(moved, [(1, Verdict::Reproduced), (3, Verdict::NotReproducible)]);
     assert!(state.contradicted_tasks().eq([TaskId(3)]));

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 
 use grey_core::{
-    Abilities, Answer, Bootstrap, Command, GroupSubmission, NodeVersion, RegisterWorker, Resources,
-    SandboxLevel, Submit, TaskDefaults, TaskSpec, TenantRecord,
+    Abilities, Answer, Bootstrap, Command, GroupSubmission, NodeVersion, OLDEST_SERVED_LEVEL,
+    RaiseFeatureLevel, RegisterWorker, Resources, SandboxLevel, Submit, TaskDefaults, TaskSpec, TenantRecord,
 };
 use grey_proof::Digest;
 use grey_replica::{
@@ -117,8 +117,8 @@ pub struct Cluster {
     pub cut: BTreeSet<u64>,
     pub checkpoint_bytes: u64,
     pub next_ticket: u64,
-    /// Whether servers fetch snapshots; otherwise messages carry them.
-    pub fetching: bool,
+    /// Whether requested snapshots wait for [`Cluster::carry_snapshot`]; otherwise they arrive as time passes.
+    pub holds_snapshots: bool,
     /// Requested snapshots: the server that needs one, and the one that has it.
     pub wanted: VecDeque<(u64, u64)>,
 }
@@ -132,7 +132,7 @@ impl Cluster {
             cut: BTreeSet::new(),
             checkpoint_bytes: u64::MAX,
             next_ticket: 1,
-            fetching: false,
+            holds_snapshots: false,
             wanted: VecDeque::new(),
         };
         for id in 1..=size {
@@ -203,9 +203,7 @@ impl Cluster {
         let server = self.servers.get_mut(&id).unwrap();
         let recovered = server.disk.lock().unwrap().recover();
         let reader = Box::new(Reader(server.disk.clone()));
-        let mut replica = Replica::new(&options, recovered, reader).unwrap();
-        (1..=9).for_each(|other| replica.set_fetching(other, self.fetching));
-        server.replica = Some(replica);
+        server.replica = Some(Replica::new(&options, recovered, reader).unwrap());
         self.settle();
     }
 
@@ -307,6 +305,22 @@ impl Cluster {
                 }
             }
             self.settle();
+            if !self.holds_snapshots {
+                self.carry_snapshot();
+            }
+        }
+    }
+
+    /// Founds the cluster, and raises it to the oldest level at which it works.
+    pub fn found(&mut self, id: u64) {
+        let ticket = self.propose(id, bootstrap());
+        assert_eq!(self.answer(id, ticket), Some(Answer::Founded));
+        self.raise(id);
+    }
+
+    pub fn raise(&mut self, id: u64) {
+        for level in self.replica(id).state().feature_level() + 1..=OLDEST_SERVED_LEVEL {
+            self.propose(id, Command::RaiseFeatureLevel(RaiseFeatureLevel::to(level)));
         }
     }
 
@@ -391,7 +405,7 @@ pub fn forgetful() -> Cluster {
         cluster.start(id);
     }
     let leader = cluster.leader();
-    cluster.propose(leader, bootstrap());
+    cluster.found(leader);
     cluster.elapse(200);
     cluster
 }

@@ -42,7 +42,6 @@ impl HeldGroup {
 /// The attempts of all workers as of an entry. Disconnected and cancelled ones count until they are reported or lost.
 pub(crate) struct View {
     pub(super) index: u64,
-    pub(super) feature_level: u16,
     pub(super) workers: BTreeMap<Digest, Vec<HeldGroup>>,
 }
 
@@ -66,11 +65,7 @@ impl View {
         let workers = held
             .into_iter()
             .filter_map(|(worker, groups)| Some((state.workers().get(&worker)?.node, groups)));
-        View {
-            index: state.applied_index(),
-            feature_level: state.feature_level(),
-            workers: workers.collect(),
-        }
+        View { index: state.applied_index(), workers: workers.collect() }
     }
 
     pub(super) fn groups(&self, worker: Digest) -> &[HeldGroup] {

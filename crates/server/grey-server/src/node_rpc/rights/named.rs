@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use grey_blob::BlobError;
 use grey_core::{
-    AttemptId, BlobReference, Content, DirectoryReference, Finished, FromWorker, TRUST_LEVEL, TaskRange,
-    WorkerId, limits,
+    AttemptId, BlobReference, Content, DirectoryReference, Finished, FromWorker, TaskRange, WorkerId, limits,
 };
 use grey_node::blobs::BlobsError;
 use grey_node::blobs::directories::ReadError;
@@ -86,10 +85,6 @@ impl Rights {
         all: Vec<Named>,
     ) -> Result<(), (Box<Named>, Refusal)> {
         let (mut view, begun) = (self.view().await, Instant::now());
-        // Earlier servers take uploads without a receipt.
-        if view.as_ref().is_ok_and(|view| view.feature_level < TRUST_LEVEL) {
-            return Ok(());
-        }
         let blobs: Vec<BlobReference> = all.iter().flat_map(|named| named.blobs.clone()).collect();
         let has_receipts = self.receipts.check(worker, &blobs).await.is_ok();
         for named in all {

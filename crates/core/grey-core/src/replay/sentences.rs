@@ -1,5 +1,5 @@
-//! The facts in the message of a result without notes. Workers keep writing these words, because servers below
-//! [`NOTES_LEVEL`](crate::NOTES_LEVEL) get nothing else.
+//! The facts in the message of a result without notes. Old logs have such results, and a worker of 0.5.0 reports
+//! them until it has got [`WorkerMessage::OfferNotes`](crate::WorkerMessage::OfferNotes).
 
 use crate::model::{AttemptResult, NoteKind};
 

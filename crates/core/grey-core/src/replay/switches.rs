@@ -1,13 +1,6 @@
 //! The released rules that a later feature level has replaced, each with that level.
 
-use crate::model::{SERVICE_LEVEL, WORKER_RECOVERY_LEVEL};
 use crate::state::{State, Transaction};
-
-/// Removes the rows of a worker when its node is removed.
-pub const FORGET_REMOVED_NODES_LEVEL: u16 = 7;
-
-/// Refuses all reports of blocked workers, also those that were in flight when the worker was blocked.
-pub const REJECT_BLOCKED_REPORTS_LEVEL: u16 = 8;
 
 /// Tells which old rules hold at the feature level in force. None does at the newest level.
 #[derive(Clone, Copy)]
@@ -18,6 +11,11 @@ pub(crate) struct OldRules {
 impl State {
     pub(crate) fn old_rules(&self) -> OldRules {
         OldRules { in_force: self.meta.feature_level }
+    }
+
+    /// Whether the renewal of a certificate leaves an appraisal. Servers renew theirs while they wait for the raise.
+    pub fn records_appraisals(&self) -> bool {
+        !self.old_rules().lacks_appraisals()
     }
 }
 
@@ -40,14 +38,67 @@ macro_rules! old_rules {
 }
 
 old_rules! {
+    // Features that earlier levels lack.
+
+    /// Tenants have no quotas.
+    lacks_quotas: below 4;
+    /// The state does not know the issuing key.
+    lacks_authority: below 4;
+    /// Executors have no circuit breakers.
+    lacks_breakers: below 5;
+    /// The service of tenants is not counted.
+    lacks_service: below 9;
+    /// No server is a spare.
+    lacks_spares: below 9;
+    /// Commands leave no audit records.
+    lacks_audit_records: below 10;
+    /// Neither the cluster nor a tenant has a minimum isolation level.
+    lacks_isolation_settings: below 11;
+    /// Quotas limit only queues and rates.
+    lacks_resource_quotas: below 12;
+    /// Stored content is not charged, and the state has no retention times.
+    lacks_storage_charges: below 13;
+    /// No task is verified.
+    lacks_verification: below 14;
+    /// Nodes have no appraisals, and a result counts whatever the tier of its worker has become.
+    lacks_appraisals: below 15;
+    /// Neither the cluster nor a tenant has a network rule.
+    lacks_network_rules: below 18;
+    /// The time of a command that loses attempts does not become the end of their job.
+    ignores_loss_time: below 22;
+    /// Service is not counted in pools of devices and of labelled workers.
+    lacks_pools: below 31;
+    /// No attempt outlives the lease of its worker.
+    lacks_tolerances: below 35;
+    /// The inputs of tenants have no rows.
+    lacks_input_rows: below 35;
+    /// A cancelled attempt is not billed.
+    bills_no_cancelled_attempts: below 35;
+    /// A webhook needs a secret.
+    signs_every_webhook: below 35;
+    /// The failed tasks of a stage are not counted.
+    counts_no_stage_failures: below 35;
+    /// There is no preemption, and no gang.
+    lacks_sharing: below 35;
+    /// Workers have neither deadlines nor restrictions to tenants.
+    lacks_elastic_workers: below 35;
+    /// The state does not record the attempts that were entered or changed.
+    ignores_entering: below 36;
+    /// Tenants have no Unix users.
+    lacks_tenant_users: below 36;
+    /// The state has no confirmed time.
+    lacks_confirmed_time: below 36;
+    /// Neither a gang nor an assignment has the names of workers.
+    lacks_worker_names: below 36;
+
+    // Rules that later levels have replaced.
+
     /// Every lost worker is penalised, even together with all others, and its tasks run again at once.
-    penalises_every_loss: below WORKER_RECOVERY_LEVEL;
+    penalises_every_loss: below 6;
     /// The rows of a worker stay when its node is removed.
-    keeps_removed_workers: below FORGET_REMOVED_NODES_LEVEL;
+    keeps_removed_workers: below 7;
     /// A report counts if its worker was blocked only after it was proposed.
-    accepts_blocked_reports: below REJECT_BLOCKED_REPORTS_LEVEL;
-    /// Fair share compares the resources that tenants hold, and not their service over time.
-    shares_held_resources: below SERVICE_LEVEL;
+    accepts_blocked_reports: below 8;
     /// A worker cannot return an attempt that has started.
     returns_only_unstarted: below 17;
     /// A tenant is charged service for attempts that are lost with their worker, or that a worker returns.
@@ -118,6 +169,8 @@ old_rules! {
     keeps_certificates_in_state: below 36;
     /// An attempt uses a retry if it is lost while it fetches its inputs, or if its result says that it was returned.
     blames_transfers: below 36;
+    /// The state does not note that the last checkpoint of a task was dropped.
+    forgets_dropped_checkpoints: below 36;
     /// A network rule binds only tasks at the isolation level `full`.
     ignores_network_rules_below_full: below crate::SAFETY_LEVEL;
     /// No run of a schedule is separated.

@@ -1,13 +1,13 @@
 //! The service at which tenants return under earlier rules of fair share.
 
-use crate::model::{SERVICE_LEVEL, TenantId};
+use crate::model::TenantId;
 use crate::state::Transaction;
 use crate::tenants::Tenant;
 
 impl Transaction<'_> {
     /// The service at which a tenant returns while pauses earn credit.
     pub(crate) fn old_return_service(&self, tenant: TenantId) -> Option<u128> {
-        if self.rows.meta.feature_level < SERVICE_LEVEL {
+        if self.old_rules().lacks_service() {
             None
         } else if self.old_rules().compares_with_all_active() {
             self.lowest_of_active(tenant)

@@ -1,0 +1,30 @@
+//! The requests that a cluster answers while it waits to rise from a feature level that is only replayed.
+
+use axum::http::Method;
+use grey_api::{Endpoint, Problem};
+use grey_server::leader::raise;
+use grey_server::node::Node;
+
+use crate::tasks::ended;
+
+/// The changes with which an operator gets in, and takes out a server that holds up the raise; and a read that is too
+/// long for a URL.
+const ALLOWED: [&str; 9] = [
+    "/v1/login/oidc",
+    "/v1/login/root",
+    "/v1/nodes/{id}/block",
+    "/v1/nodes/{id}/unblock",
+    "/v1/nodes/{id}/remove",
+    "/v1/nodes/{id}/force-remove",
+    "/v1/cluster/transfer",
+    "/v1/cluster/shutdown",
+    ended::PATH,
+];
+
+/// Refuses work until the cluster has risen.
+pub(super) fn allow(node: &Node, endpoint: &Endpoint, method: &Method) -> Result<(), Problem> {
+    match raise::refusal(node) {
+        Some(refusal) if !method.is_safe() && !ALLOWED.contains(&endpoint.path) => Err(refusal),
+        _ => Ok(()),
+    }
+}
