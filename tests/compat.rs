@@ -5,6 +5,7 @@ mod facts;
 mod interfaces;
 mod killed;
 mod machine;
+mod raise;
 mod schema;
 mod stored;
 mod studies;
