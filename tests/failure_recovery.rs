@@ -157,7 +157,8 @@ fn suspicions_end_when_heard() {
     let mut cluster = Cluster::start(&ScenarioOptions::new(22, near()));
     cluster.run(10_000);
     cluster.scenario.submit(0, Work { tasks: 40, attempt_us: 8_000 * MS, failures: 0 });
-    cluster.run(1_000);
+    // The first cut begins shortly after a heartbeat, so that it swallows 2 of them, and not 3.
+    cluster.run(2 * HEARTBEAT_MS + 100);
     let worker = cluster.scenario.worker(busiest(&cluster.scenario));
     let number = worker - 3;
     // When: it is unreachable for an acceptable time. Then: it is not suspected.
@@ -208,7 +209,8 @@ fn test_quarantine_after_failure() {
     let mut cluster = Cluster::start(&ScenarioOptions::new(31, near()));
     for times in 1..=2u32 {
         // Given: a worker that works. When: it ends, and starts again 2 s after it was declared lost.
-        let work = Work { tasks: 300, attempt_us: 200 * MS, failures: 0 };
+        // The planner fills one worker after the other, so fewer tasks would not reach all.
+        let work = Work { tasks: 1_000, attempt_us: 200 * MS, failures: 0 };
         cluster.scenario.submit(0, work);
         cluster.run(300);
         let held = cluster.scenario.worker_row(0).unwrap().1.held;

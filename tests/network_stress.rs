@@ -221,7 +221,9 @@ fn test_backpressure_propagation() {
         assert_eq!(long.len(), 20);
         let leader = scenario.leader().unwrap();
         // When: a client sends more than the cluster can process, and the 20 tasks are cancelled meanwhile.
-        scenario.load(0, LoadOptions { obeys, ..load(600, 10_000) });
+        // Advice travels with the answers, so it comes in time only for a client with less than 1.5 times the capacity.
+        let per_second = if obeys { 550 } else { 600 };
+        scenario.load(0, LoadOptions { obeys, ..load(per_second, 10_000) });
         let mut highest = Level::Normal;
         for at in 0..200 {
             scenario.run_ms(50).unwrap();
@@ -244,7 +246,7 @@ fn test_backpressure_propagation() {
         // retry time.
         let refused: Vec<u64> = report.refused.values().map(|one| one.count - one.with_retry_after).collect();
         if obeys {
-            assert!(report.lowest_permille <= 500 && report.begun < 5_500);
+            assert!(report.lowest_permille <= 500 && report.begun < 5_000);
             assert_eq!(report.refusals(), 0);
         } else {
             assert!(report.refusals() * 10 > report.begun, "a sixth is too much");

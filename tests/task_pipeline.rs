@@ -9,11 +9,11 @@ use std::rc::Rc;
 
 use grey_core::{
     Answer, AttemptId, Command, Entry, Epoch, EventKind, JobId, Outcome, Phase, Rejection, Resources,
-    Retries, Signer, State, TaskId, leaves, limits, plan, report_header, statement,
+    Retries, Signer, State, TaskId, leaves, limits, plan, report_header,
 };
 use grey_proof::{
-    BUNDLE_TYPE, BundledLeaf, BundledLog, Certificate, Digest, Evidence, LogEntry, ProofBundle,
-    SignedCheckpoint, inclusion_path, leaf_salt, log_inclusion_path, report_digest, verify,
+    BUNDLE_TYPE_V2, BundledLeaf, BundledLog, Certificate, Digest, Evidence, LeafSalts, LogEntry, Proof,
+    ProofBundle, ProofBundleV2, SignedCheckpoint, inclusion_path, log_inclusion_path, report_digest, verify,
 };
 use simulation::{Simulation, WALL_MS, result, submission, task};
 
@@ -185,13 +185,13 @@ fn test_priority_based_scheduling() {
 #[test]
 fn test_work_stealing() {
     let mut simulation = Simulation::new();
-    // Given: a worker that holds more than it can run, while nothing waits for a place.
+    // Given: a worker that holds more than it can run.
     let busy = simulation.add_worker(2_000);
     simulation.behave(|_| (2_000, Outcome::Exited(0)));
     let (job, first) = simulation.submit(vec![(task(1_000), 8)]);
     simulation.run(100);
     let held = simulation.state().workers().values().next().unwrap().held;
-    assert_eq!((held, simulation.in_use(busy).cpu_millicores), (8, 2_000));
+    assert_eq!((held, simulation.in_use(busy).cpu_millicores), (3, 2_000), "1 task is prefetched");
     // When: an idle one joins.
     let idle = simulation.add_worker(3_000);
     simulation.run(500);
@@ -210,7 +210,7 @@ fn test_work_stealing() {
     assert!(started.values().all(|epochs| epochs.len() == 1), "each task ran once: {started:?}");
     let stolen =
         simulation.workers[idle].started.iter().filter(|(_, attempt)| attempt.epoch == Epoch(2)).count();
-    assert!(stolen >= 3, "{stolen} were stolen, each under a new epoch");
+    assert!(stolen >= 1, "{stolen} were stolen, each under a new epoch");
     assert!(simulation.workers[busy].started.iter().any(|(_, attempt)| attempt.task == first));
     assert_eq!(simulation.state().meta().refused_results, 0);
 }
@@ -246,7 +246,7 @@ fn test_task_failure_and_retry() {
     assert_eq!((counts.completed, counts.failed), (3, 1));
     let starts = starts.borrow();
     assert_eq!([1, 2, 3, 4].map(|task| starts[&TaskId(task)]), [3, 2, 2, 2]);
-    // A failure waits before it is tried again, longer each time; a loss does not.
+    // A failure waits before it is tried again, longer each time. So does a loss.
     let at = |task: u64| -> Vec<u64> {
         let of_task = |(_, attempt): &&(u64, AttemptId)| attempt.task == TaskId(task);
         simulation.workers[0].started.iter().filter(of_task).map(|(at, _)| *at).collect()
@@ -254,7 +254,7 @@ fn test_task_failure_and_retry() {
     let waits: Vec<u64> = at(1).windows(2).map(|pair| pair[1] - pair[0] - 20).collect();
     assert!((75..=130).contains(&waits[0]) && (150..=230).contains(&waits[1]), "{waits:?}");
     let lost = at(4);
-    assert!(lost[1] - lost[0] < 60, "{lost:?}");
+    assert!((75..=130).contains(&(lost[1] - lost[0] - 20)), "{lost:?}");
     let epochs: BTreeSet<u32> =
         simulation.attempts.keys().filter(|attempt| attempt.task == TaskId(1)).map(|a| a.epoch.0).collect();
     assert_eq!(epochs, BTreeSet::from([1, 2, 3]), "failed attempts are on record too");
@@ -290,7 +290,7 @@ fn test_batch_task_submission() {
 }
 
 /// The proof of an attempt as a server puts it together.
-fn proof(simulation: &Simulation, attempt: AttemptId) -> ProofBundle {
+fn proof(simulation: &Simulation, attempt: AttemptId) -> ProofBundleV2 {
     let (position, leaf) = simulation.attempts[&attempt];
     let record = simulation.reports.iter().find(|report| report.position == position).unwrap();
     let worker = simulation.workers.iter().find(|worker| {
@@ -314,7 +314,9 @@ fn proof(simulation: &Simulation, attempt: AttemptId) -> ProofBundle {
             here
         })
         .unwrap();
-    let statement = statement(&signer, run.context.as_ref().unwrap(), &run.finished, offset).unwrap();
+    let statement = signer
+        .statement_v2((&record.signed.salt, leaf), run.context.as_ref().unwrap(), &run.finished, offset)
+        .unwrap();
     let report = report_header(simulation.root.cluster, record, hashes.len() as u32);
     let entry = LogEntry {
         report_digest: report_digest(&report, &record.signed.signature).unwrap(),
@@ -329,12 +331,12 @@ fn proof(simulation: &Simulation, attempt: AttemptId) -> ProofBundle {
     checkpoint.sign(&simulation.server_key);
     ProofBundle {
         verdicts: Vec::new(),
-        kind: BUNDLE_TYPE.to_owned(),
+        kind: BUNDLE_TYPE_V2.to_owned(),
         statement,
         result: run.finished.result.manifest(),
         leaf: BundledLeaf {
             index: leaf,
-            salt: Digest(leaf_salt(&record.signed.salt, leaf)),
+            salt: LeafSalts::of(&record.signed.salt, leaf).statement,
             path: inclusion_path(&hashes, leaf as usize).unwrap(),
         },
         report,
@@ -367,7 +369,9 @@ fn test_proof_artifact_integrity() {
     let evidence = Evidence { stdout: Some((5, Digest::of(b"done\n"))), ..Evidence::default() };
     for attempt in simulation.attempts.keys() {
         // Then: each attempt's proof holds after it was encoded and decoded, and has the executor's result.
-        let bundle = ProofBundle::decode(&proof(&simulation, *attempt).encode()).unwrap();
+        let Proof::V2(bundle) = Proof::decode(&proof(&simulation, *attempt).encode()).unwrap() else {
+            panic!("a proof of version 1")
+        };
         let verification = verify(&bundle, &simulation.root, &evidence);
         assert!(verification.holds(), "{attempt:?}: {verification:#?}");
         let (worker, begun_ms) = simulation
@@ -384,23 +388,23 @@ fn test_proof_artifact_integrity() {
             &simulation.root.verifying_keys().unwrap(),
         );
         let ran_ms = 30 + attempt.task.0 % 4 * 10;
-        let statement = &bundle.statement;
+        let statement = &bundle.statement.attempt;
         let outcome = if attempt.task.0.is_multiple_of(3) { Outcome::Exited(1) } else { Outcome::Exited(0) };
         assert_eq!(statement.task_id, attempt.task.0);
-        assert_eq!(statement.worker_id, certificate.unwrap().node_id);
+        assert_eq!(bundle.statement.context.worker_id, certificate.unwrap().node_id);
         assert_eq!(statement.started_at_ms, WALL_MS + begun_ms);
-        assert_eq!(statement.completed_at_ms, WALL_MS + begun_ms + ran_ms);
+        assert_eq!(bundle.statement.completed_at_ms(), WALL_MS + begun_ms + ran_ms);
         assert_eq!(statement.cpu_time_us, ran_ms * 900);
-        assert_eq!(statement.result_hash, result(outcome).manifest().result_hash().unwrap());
+        assert_eq!(bundle.statement.attempt.result_hash, result(outcome).manifest().result_hash().unwrap());
 
         for change in [
-            (|bundle| bundle.statement.task_id += 1) as fn(&mut ProofBundle),
-            |bundle| bundle.statement.worker_id = Digest::ZERO,
-            |bundle| bundle.statement.started_at_ms += 1,
-            |bundle| bundle.statement.completed_at_ms -= 1,
-            |bundle| bundle.statement.cpu_time_us += 1,
-            |bundle| bundle.statement.result_hash = Digest::ZERO,
-            |bundle| bundle.statement.attempt_epoch += 1,
+            (|bundle| bundle.statement.attempt.task_id += 1) as fn(&mut ProofBundleV2),
+            |bundle| bundle.statement.context.worker_id = Digest::ZERO,
+            |bundle| bundle.statement.attempt.started_at_ms += 1,
+            |bundle| bundle.statement.attempt.duration_us -= 1,
+            |bundle| bundle.statement.attempt.cpu_time_us += 1,
+            |bundle| bundle.statement.attempt.result_hash = Digest::ZERO,
+            |bundle| bundle.statement.attempt.attempt_epoch += 1,
             |bundle| bundle.leaf.index += 1,
         ] {
             let mut changed = bundle.clone();

@@ -108,7 +108,7 @@ type TaskRequest struct {
 	// Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
 	AllowEmpty bool `json:"allow_empty,omitempty"`
 	// Lets each attempt list, submit and cancel jobs of its tenant in the name of its submitter. Grey's clients find
-	// the connection by themselves. The task never uses the cache. Workers of 0.3.0 ignore this field.
+	// the connection by themselves. The task never uses the cache.
 	APIAccess bool `json:"api_access,omitempty"`
 	// The CPU architecture that the worker must have, such as `x86_64` or `aarch64`.
 	Architecture string `json:"architecture,omitempty"`
@@ -118,11 +118,11 @@ type TaskRequest struct {
 	// has no effect beside `outputs`.
 	BestEffortOutputs bool `json:"best_effort_outputs,omitempty"`
 	// `on` takes an earlier result with the same key while all that it read is unchanged, unless the task has secrets,
-	// mounts or a granted network. `strict` also refuses results of Grey 0.3.0, which did not watch reads. `always`
-	// needs only the same key. `refresh` runs the task, and its result replaces an earlier one.
+	// mounts or a granted network. `strict` means the same. `always` needs only the same key. `refresh` runs the task,
+	// and its result replaces an earlier one.
 	Cache string `json:"cache,omitempty"`
 	// Whether its standard input is a socket over which it receives connections from clients. Its proof says so, and
-	// it is never cached. This is ignored until both the cluster and the worker are upgraded from 0.3.0.
+	// it is never cached.
 	Channel bool `json:"channel,omitempty"`
 	// Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
 	// `{name}` in the command.
@@ -166,8 +166,7 @@ type TaskRequest struct {
 	// Whether the array of `items_from` runs on the files of the successful tasks if others fail. Tasks that need the
 	// whole array are then cancelled.
 	KeepGoing bool `json:"keep_going,omitempty"`
-	// Whether a task that is cancelled while it runs keeps the output files that it has written so far. This is
-	// ignored until both the cluster and the worker are upgraded from 0.3.0.
+	// Whether a task that is cancelled while it runs keeps the output files that it has written so far.
 	KeepOnCancel bool `json:"keep_on_cancel,omitempty"`
 	// Whether the result has a list of changes, for `GET /v1/tasks/{id}/changes`.
 	ListChanges bool `json:"list_changes,omitempty"`

@@ -96,13 +96,13 @@ type ClusterStatus struct {
 	ForbidsEntering bool `json:"forbids_entering"`
 	// The reason why the cluster cannot keep the guarantees of its tenants, if there is one.
 	GuaranteeWarning string `json:"guarantee_warning"`
-	// The health conditions that hold. Older servers do not send it.
+	// The health conditions that hold.
 	Health *HealthStatus `json:"health"`
 	// The separation or the minimum isolation level that no worker enforces, so that tasks wait for it.
 	IsolationWarning string `json:"isolation_warning"`
 	// The key that issues certificates; absent in a local cluster, which has none.
 	IssuingKey *IssuingKeyStatus `json:"issuing_key"`
-	// The leader's number; null when this server knows no leader. Older servers send 0 instead.
+	// The leader's number; null when this server knows no leader.
 	Leader *uint64 `json:"leader"`
 	// Servers that receive the log and do not vote yet.
 	Learners []uint64 `json:"learners"`
@@ -128,7 +128,7 @@ type ClusterStatus struct {
 	Servers []ServerStatus `json:"servers"`
 	// The half-life of past usage in fair shares, in milliseconds; absent if past usage counts forever.
 	ServiceHalfLifeMS *uint64 `json:"service_half_life_ms"`
-	// Where files are stored, and who stores the most. Older servers do not send it.
+	// Where files are stored, and who stores the most.
 	Storage *StorageStatus `json:"storage"`
 	// Number of tenants whose tasks can use more memory or CPUs than their quota, because the caps are off or their
 	// isolation level is below `limits`. Absent if there is none.
@@ -176,9 +176,10 @@ type JobStatus struct {
 	EndedAtMS *int64 `json:"ended_at_ms"`
 	// The job of which it repeats only some tasks, if it is such a rerun.
 	PartialRerunOf string `json:"partial_rerun_of"`
-	// The id of the person who owns it. `GET /v1/identity` lists the ids of the caller. Older servers do not send it.
+	// The id of the person who owns it. `GET /v1/identity` lists the ids of the caller. Servers of 0.5.0 do not send
+	// it.
 	Person string `json:"person"`
-	// Its state. Older servers do not send it.
+	// Its state.
 	State State `json:"state"`
 	// The size of its logs and output files that are stored, without small ones. Its inputs count for its tenant.
 	StoredBytes *uint64 `json:"stored_bytes"`
@@ -463,7 +464,7 @@ type ServerStatus struct {
 	Name string `json:"name"`
 	// Whether its disk is too full for new work.
 	DiskFull bool `json:"disk_full"`
-	// Its copies of the stored files. Absent if it does not answer or runs an earlier version, and with a bucket.
+	// Its copies of the stored files. Absent if it does not answer, and with a bucket.
 	Files *CopyStatus `json:"files"`
 	// Whether an operator has removed it, and it has not left yet.
 	Leaving bool `json:"leaving"`

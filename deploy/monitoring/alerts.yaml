@@ -300,6 +300,14 @@ groups:
         annotations:
           summary: "No worker separates tasks, or none enforces a minimum isolation level, so the tasks that need this wait."
           description: "`grey doctor` has the details. `grey doctor` on a worker says why. `grey cluster isolation` and `grey tenant isolation` lower the level."
+      - alert: GreyUpgradeIsBlocked
+        expr: >-
+          max by (namespace) (grey_health_condition{condition="upgrade_blocked"}) > 0
+        for: 5m
+        labels: { severity: critical, condition: upgrade_blocked }
+        annotations:
+          summary: "The cluster has the data of an old release, and accepts no work until it has converted it."
+          description: "`grey doctor` has the details. Start this release on every server, or block a server that is gone. Give the leader room for a copy."
       - alert: GreyInternalBug
         expr: >-
           grey_internal_bugs_total > 0 or grey_invariant_violations_total > 0

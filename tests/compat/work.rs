@@ -86,6 +86,8 @@ impl Work {
     /// Makes a job that repeats a recorded one. No worker runs, so only the tasks that hit the cache finish.
     /// `misses` has the names of the others.
     fn assert_hits(&self, command: &[&str], recorded_job: &str, misses: &[&str]) {
+        // The new job can have the same name.
+        let recorded = self.machine.json(&["job", "status", recorded_job]);
         let job = self.machine.json(command)["job"].as_str().unwrap().to_owned();
         let mut waiting = String::new();
         wait_until("every task has hit", || {
@@ -98,7 +100,7 @@ impl Work {
             let tasks = waiting.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
             tasks.map(|task| task["name"].clone()).eq(misses.iter().map(|name| Value::from(*name)))
         });
-        let [recorded, again] = [recorded_job, &job].map(|job| self.machine.json(&["job", "status", job]));
+        let again = self.machine.json(&["job", "status", &job]);
         if misses.is_empty() {
             assert_eq!((&again["state"], &again["counts"]), (&recorded["state"], &recorded["counts"]));
         } else {

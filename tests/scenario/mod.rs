@@ -51,9 +51,7 @@ impl Cluster {
     pub fn start(options: &ScenarioOptions) -> Cluster {
         let mut cluster = Cluster::new(options);
         let workers = options.workers;
-        cluster.until("it has started", 10_000, |now| {
-            now.present_workers() == workers && now.leader().is_some()
-        });
+        cluster.until("it has started", 10_000, |now| now.present_workers() == workers && is_founded(now));
         cluster
     }
 

@@ -6,13 +6,13 @@
 
 use std::cell::Cell;
 use std::io::{self, IsTerminal};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use grey_api::{Client, ContentStatus, OUTAGE_PAUSE, StreamName, TaskResult, calls};
 use grey_client::connection::retry::BROKEN_RETRIES;
 use grey_client::error::{Error, RUN_FAILED};
 use grey_client::{NoticeKind, Reporter, harmless};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::transcript::{Differs, Transcript};

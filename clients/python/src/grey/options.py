@@ -102,8 +102,7 @@ class Options:
     cache: bool | Literal["always", "strict"] = False
     """Whether to reuse the result of an identical earlier call instead of running it again.
 
-    `"strict"` reuses a result only if Grey could watch which files the call read. `"always"` reuses it even if those
-    files have changed.
+    `"always"` reuses it even if the files that the call read have changed. `"strict"` means `True`.
     """
     gpu: float | str | None = None
     """The number of GPUs, such as `2`, or a fraction of one, such as `0.25`."""
@@ -173,7 +172,7 @@ class Options:
             raise ConfigurationError(f"`priority` is {self.priority}; the limit is {MAX_PRIORITY}")
         self._check_environment()
         if self.cache not in CACHE_POLICIES:
-            raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False, "strict" or "always"')
+            raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False or "always"')
         flags = ("keep_links", "rehash", "keep_on_cancel", "reproducible", "refresh_environment", "api_access")
         for what in (*flags, "download_cache"):
             if (value := getattr(self, what)) not in (None, False, True):
@@ -360,7 +359,7 @@ SHORT_FORMS: dict[str, Callable[[Any], object]] = {
     "mounts": lambda mounts: [{"name": one} if isinstance(one, str) else one for one in mounts],
     "retries": lambda retries: {"failure": retries},
 }
-CACHE_POLICIES = {False: "off", True: "on", "always": "always", "strict": "strict"}
+CACHE_POLICIES = {False: "off", True: "on", "always": "always", "strict": "on"}
 # `TaskBuilder` sets their members, which also name uploaded content and the files of the executor.
 UPLOADED = ("image", "trees", "inputs", "outputs", "project")
 # The member of each option that has one of its own.

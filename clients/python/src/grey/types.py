@@ -318,18 +318,17 @@ class _Capacity(TypedDict):
 class Capacity(_Capacity, total=False):
     """The machines on which a tenant's tasks can run."""
 
-    # Whether its tasks may have `api_access`.
+    # Whether its tasks may have `api_access`; always true.
     api_access: bool
-    # Whether its tasks may have `at_most_once`.
+    # Whether its tasks may have `at_most_once`; always true.
     at_most_once: bool
     # Whether the caller may change only its own jobs in this tenant.
     enforces_ownership: bool
     # The partitions, sorted by name, including those that only the label `partition` of its workers names.
     partitions: list[PartitionTerms]
-    # Whether tasks can have all `constraints`. Until an upgrade from Grey 0.3.0, only `labels`, `tier` and `sandbox`
-    # work.
+    # Whether tasks can have all `constraints`; always true.
     placement: bool
-    # The lowest isolation level at which its tasks run. Grey 0.3.0 does not state it.
+    # The lowest isolation level at which its tasks run.
     sandbox: str | None
     user: MappedUser | None
 
@@ -433,7 +432,7 @@ class ClusterStatus(_ClusterStatus, total=False):
     # The separation or the minimum isolation level that no worker enforces, so that tasks wait for it.
     isolation_warning: str | None
     issuing_key: IssuingKeyStatus | None
-    # The leader's number; null when this server knows no leader. Older servers send 0 instead.
+    # The leader's number; null when this server knows no leader.
     leader: int | None
     # Servers that receive the log and do not vote yet.
     learners: list[int]
@@ -990,7 +989,7 @@ class _Identity(TypedDict):
 class Identity(_Identity, total=False):
     """The identity of the sender of a request."""
 
-    # A job is the sender's own if its `person` is one of these ids. Older servers do not send them.
+    # A job is the sender's own if its `person` is one of these ids. Servers of 0.5.0 do not send them.
     persons: list[str]
     # The tenant, for a role within a tenant.
     tenant: str | None
@@ -1028,7 +1027,7 @@ class IssuingKeyAsked(_IssuingKeyAsked, total=False):
     """An issuing key that the root key has to certify."""
 
     # A request to certify the P-256 key of the same issuing key, PEM. It issues certificates for clients without
-    # Ed25519, such as browsers. Servers of earlier versions send none.
+    # Ed25519, such as browsers.
     p256_request: str | None
 
 
@@ -1075,7 +1074,8 @@ class _JobCache(TypedDict):
 class JobCache(_JobCache, total=False):
     """The results of a job for which the cache has not worked as usual."""
 
-    # A cache hit whose reads were never watched. If all tasks were hits, up to 1,000 of each array are checked.
+    # A cache hit whose reads were never watched, which only the jobs of earlier releases have. If all tasks were
+    # hits, up to 1,000 of each array are checked.
     unwatched_hit: str | None
 
 
@@ -1215,9 +1215,10 @@ class JobStatus(_JobStatus, total=False):
     ended_at_ms: int | None
     # The job of which it repeats only some tasks, if it is such a rerun.
     partial_rerun_of: str | None
-    # The id of the person who owns it. `GET /v1/identity` lists the ids of the caller. Older servers do not send it.
+    # The id of the person who owns it. `GET /v1/identity` lists the ids of the caller. Servers of 0.5.0 do not send
+    # it.
     person: str | None
-    # Its state. Older servers do not send it.
+    # Its state.
     state: JobState
     # The size of its logs and output files that are stored, without small ones. Its inputs count for its tenant.
     stored_bytes: int | None
@@ -2635,7 +2636,7 @@ class TaskRequest(TypedDict, total=False):
     # Whether the array of `items_from` succeeds without files. It is then 1 completed task without a result.
     allow_empty: bool
     # Lets each attempt list, submit and cancel jobs of its tenant in the name of its submitter. Grey's clients find
-    # the connection by themselves. The task never uses the cache. Workers of 0.3.0 ignore this field.
+    # the connection by themselves. The task never uses the cache.
     api_access: bool
     # The CPU architecture that the worker must have, such as `x86_64` or `aarch64`.
     architecture: str | None
@@ -2646,7 +2647,7 @@ class TaskRequest(TypedDict, total=False):
     best_effort_outputs: bool
     cache: CachePolicy | None
     # Whether its standard input is a socket over which it receives connections from clients. Its proof says so, and
-    # it is never cached. This is ignored until both the cluster and the worker are upgraded from 0.3.0.
+    # it is never cached.
     channel: bool
     # Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
     # `{name}` in the command.
@@ -2709,8 +2710,7 @@ class TaskRequest(TypedDict, total=False):
     # Whether the array of `items_from` runs on the files of the successful tasks if others fail. Tasks that need the
     # whole array are then cancelled.
     keep_going: bool
-    # Whether a task that is cancelled while it runs keeps the output files that it has written so far. This is
-    # ignored until both the cluster and the worker are upgraded from 0.3.0.
+    # Whether a task that is cancelled while it runs keeps the output files that it has written so far.
     keep_on_cancel: bool
     # Whether the result has a list of changes, for `GET /v1/tasks/{id}/changes`.
     list_changes: bool
@@ -3217,7 +3217,7 @@ class _TokenCreated(TypedDict):
     id: str
     # A name for people.
     name: str
-    # The token's role. If `exact_role` is present, this is a stand-in for older clients: `auditor` or `viewer`.
+    # The token's role.
     role: Role
     # The token itself. Only this answer shows it: the cluster keeps its digest.
     token: str
@@ -3226,9 +3226,9 @@ class _TokenCreated(TypedDict):
 class TokenCreated(_TokenCreated, total=False):
     """A new token."""
 
-    # The token's role, if some clients do not know it, such as `audit-reader`.
+    # A copy of `role`, if that is `audit-reader` or `cache-reader`.
     exact_role: str | None
-    # An id that the tokens of one person share. Older servers do not send it.
+    # An id that the tokens of one person share. Servers of 0.5.0 do not send it.
     person: str | None
     # The tenant, for a role within a tenant.
     tenant: str | None
@@ -3254,16 +3254,16 @@ class _TokenStatus(TypedDict):
     id: str
     # A name for people.
     name: str
-    # The token's role. If `exact_role` is present, this is a stand-in for older clients: `auditor` or `viewer`.
+    # The token's role.
     role: Role
 
 
 class TokenStatus(_TokenStatus, total=False):
     """A token, without its secret."""
 
-    # The token's role, if some clients do not know it, such as `audit-reader`.
+    # A copy of `role`, if that is `audit-reader` or `cache-reader`.
     exact_role: str | None
-    # An id that the tokens of one person share. Older servers do not send it.
+    # An id that the tokens of one person share. Servers of 0.5.0 do not send it.
     person: str | None
     # The tenant, for a role within a tenant.
     tenant: str | None

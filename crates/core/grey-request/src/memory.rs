@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use grey_api::{ErrorCode, Problem};
+use parking_lot::Mutex;
 
 /// The bytes that a sender may hold for each free byte.
 const RATIO: usize = 2;
@@ -93,7 +94,7 @@ impl Account {
     pub fn take(&self, bytes: usize) -> Result<(), Problem> {
         let request = &self.0.request;
         let Budget { limit_bytes, usage } = &*request.budget;
-        let mut usage = usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut usage = usage.lock();
         let of_request = request.bytes.load(Relaxed).saturating_add(bytes);
         let most_bytes = limit_bytes / (RATIO + 1) * RATIO;
         if of_request > most_bytes {
@@ -140,7 +141,7 @@ impl Account {
 impl Drop for Held {
     fn drop(&mut self) {
         let (request, bytes @ 1..) = (&self.request, *self.bytes.get_mut()) else { return };
-        let mut usage = request.budget.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut usage = request.budget.usage.lock();
         request.bytes.fetch_sub(bytes, Relaxed);
         usage.all_bytes -= bytes;
         if let Some(held) = usage.by_sender.remove(&request.sender).filter(|held| *held > bytes) {
@@ -191,7 +192,7 @@ mod tests {
         ];
         assert_eq!(held.each_ref().map(Vec::len), [400, 80, 96, 19]);
         drop(held);
-        let usage = budget.usage.lock().unwrap();
+        let usage = budget.usage.lock();
         assert_eq!((usage.all_bytes, usage.by_sender.len()), (0, 0));
     }
 

@@ -62,11 +62,7 @@ fn use_cache(spec: &mut TaskSpec, policy: Option<&str>) -> Result<(), Problem> {
         Some("on" | "strict") => spec.work().uncovered_input().is_none(),
         Some("always" | "refresh") => true,
         Some(other) => {
-            return Err(unknown(
-                "cache",
-                other,
-                "a policy; use `on`, `off`, `strict`, `always` or `refresh`",
-            ));
+            return Err(unknown("cache", other, "a policy; use `on`, `off`, `always` or `refresh`"));
         }
     };
     if is_cached
@@ -79,7 +75,6 @@ fn use_cache(spec: &mut TaskSpec, policy: Option<&str>) -> Result<(), Problem> {
             Some("always") => ReadCheck::Off,
             // It replaces a result of `always`, and a watched build would not be stored.
             Some("refresh") if spec.builds_environment() => ReadCheck::Off,
-            Some("strict") => ReadCheck::Strict,
             _ => ReadCheck::On,
         });
     }

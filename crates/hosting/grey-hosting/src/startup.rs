@@ -27,13 +27,13 @@ use grey_server::leader::date::confirm_time;
 use grey_server::leader::gates::open_gates;
 use grey_server::leader::handover::watch_health;
 use grey_server::leader::over_time::record_over_time;
-use grey_server::leader::raise::is_served;
 use grey_server::leader::retention_plan::apply_retention_plans;
 use grey_server::leader::schedules::run_schedules;
 use grey_server::leader::uploads::expire_uploads;
 use grey_server::leader::verification::start_requested;
 use grey_server::leader::webhooks::deliver_webhooks;
-use grey_server::node::{Node, NodeOptions};
+use grey_server::node::{Node, NodeOptions, StoredWork};
+use grey_server::raise_obstacle::is_served;
 use grey_server::retention::{Agreement, CollectorWiring, LiveReferences, collector_thread};
 use grey_server::threads::ServerThreads;
 use grey_server::threads::refusal_recorder::record_refusals;
@@ -77,19 +77,19 @@ pub(crate) async fn start_node(
     let (retention, metrics_listen) = (options.retention, options.metrics_listen);
     let node = Arc::new(Node::new(threads, options)?);
     let source = metrics_listener::Source {
-        meters: node.meters.clone(),
+        meters: node.monitoring.meters.clone(),
         data_dir: node.data_dir.clone(),
-        identity: node.health.identity.clone(),
+        identity: node.monitoring.health.identity.clone(),
         server: Some(node.clone()),
-        worker: node.is_local.then(|| threads.worker.0.clone()),
+        worker: node.live.is_local.then(|| threads.worker.0.clone()),
     };
     let metrics = metrics_listener::listen_if_configured(metrics_listen, source).await?;
-    start_collector(threads, &node, retention, given_retention)?;
+    start_collector(threads, &node.stored, retention, given_retention)?;
     // This one only observes, and the status needs it during the wait for the raise, too.
-    if !node.is_local {
+    if !node.live.is_local {
         spawn_task("health", watch_health(Arc::downgrade(&node)));
     }
-    spawn_task("start-loops", start_loops_once_served(Arc::downgrade(&node), node.membership.clone()));
+    spawn_task("start-loops", start_loops_once_served(Arc::downgrade(&node), node.live.membership.clone()));
     Ok((node, metrics))
 }
 
@@ -104,9 +104,9 @@ async fn start_loops_once_served(node: Weak<Node>, mut membership: watch::Receiv
 /// The loops hold the node weakly, and end with it.
 fn start_loops(node: &Arc<Node>) {
     let weak = || Arc::downgrade(node);
-    let (control, cluster) = (&node.control, node.signing.cluster);
-    spawn_task("audit", record_refusals(Arc::downgrade(&node.refusals), control.clone()));
-    spawn_task("secrets", node.keyring.clone().follow(control.clone(), cluster, node.role.clone()));
+    let (control, cluster) = (&node.live.control, node.keys.signing.cluster);
+    spawn_task("audit", record_refusals(Arc::downgrade(&node.monitoring.refusals), control.clone()));
+    spawn_task("secrets", node.keys.keyring.clone().follow(control.clone(), cluster, node.live.role.clone()));
     spawn_task("date", confirm_time(weak()));
     spawn_task("gates", open_gates(weak()));
     spawn_task("schedules", run_schedules(weak()));
@@ -117,7 +117,7 @@ fn start_loops(node: &Arc<Node>) {
     spawn_task("abandoned", cancel_abandoned(weak()));
     spawn_task("over-time", record_over_time(weak()));
     // This needs another worker.
-    if !node.is_local {
+    if !node.live.is_local {
         spawn_task("verify", start_requested(weak()));
     }
 }
@@ -125,11 +125,11 @@ fn start_loops(node: &Arc<Node>) {
 /// Starts the thread that removes expired data.
 fn start_collector(
     threads: &mut ServerThreads,
-    node: &Node,
+    stored: &StoredWork,
     configured: Retention,
     given: Vec<Retained>,
 ) -> Result<(), NodeError> {
-    let is_among_others = !node.is_local;
+    let is_among_others = !stored.live.is_local;
     let agreement = Agreement {
         control: threads.control.clone(),
         role: threads.role.clone(),
@@ -140,16 +140,16 @@ fn start_collector(
     };
     let wiring = CollectorWiring {
         history: threads.history.clone(),
-        blobs: node.blobs.clone(),
-        claims: node.claims.clone(),
-        retention: node.retention.clone(),
+        blobs: stored.blobs.clone(),
+        claims: stored.claims.clone(),
+        retention: stored.retention.clone(),
         references: LiveReferences {
             control: threads.control.clone(),
             kept: threads.kept.clone(),
             runtime: tokio::runtime::Handle::current(),
             is_among_others,
         },
-        server: node.server,
+        server: stored.live.server,
         membership: threads.membership.clone(),
         worker: (!is_among_others).then(|| threads.worker.0.clone()),
         side: threads.side.clone(),
@@ -179,16 +179,16 @@ pub(crate) async fn wait_for_end(
             _ = terminated.recv() => return Ok(()),
             _ = interrupted.recv() => return Ok(()),
             _ = look.tick() => {
-                node.disk.look();
-                if idle_exit.is_some_and(|longest| node.activity.idle() >= longest) {
+                node.stored.disk.look();
+                if idle_exit.is_some_and(|longest| node.monitoring.activity.idle() >= longest) {
                     // Live jobs, schedules and webhooks keep a node running, even without requests.
                     let is_idle = |replica: &Replica| {
                         let state = replica.state();
                         state.jobs().is_empty() && !state.has_active_schedules() && !state.has_pending_webhooks()
                     };
-                    match node.control.read_linearizable(is_idle).await {
+                    match node.live.control.read_linearizable(is_idle).await {
                         Ok(true) => return Ok(()),
-                        _ => node.activity.touch(),
+                        _ => node.monitoring.activity.touch(),
                     }
                 }
             }

@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 use std::fs::Metadata;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use grey_files::Stamp;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The most blobs that are remembered, about 100 bytes each. With more, all are forgotten.
 const MAX_BLOBS: usize = 1 << 18;
@@ -15,7 +15,7 @@ pub(crate) struct Checked(Mutex<HashMap<Digest, Stamp>>);
 
 impl Checked {
     fn blobs(&self) -> MutexGuard<'_, HashMap<Digest, Stamp>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Notes that a file with these facts has the content of a blob.

@@ -2,9 +2,9 @@
 //! Their files stay until then, because they may be the last copy.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The most damaged blobs that are remembered. The next read finds a forgotten one again.
 const MAX_DAMAGED: usize = 4_096;
@@ -15,7 +15,7 @@ pub(crate) struct Damage(Mutex<BTreeMap<Digest, Digest>>);
 
 impl Damage {
     fn all(&self) -> MutexGuard<'_, BTreeMap<Digest, Digest>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Notes the digest of the content that was read or written under the name `digest`.

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::stream::{Stream, StreamExt};
 use grey_proof::{Digest, StreamDigest};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -173,7 +174,7 @@ pub(crate) struct Waiting(Mutex<BTreeMap<UploadKey, (Instant, Incoming)>>);
 
 impl Waiting {
     fn uploads(&self) -> MutexGuard<'_, BTreeMap<UploadKey, (Instant, Incoming)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn received_bytes(&self, key: &UploadKey) -> u64 {

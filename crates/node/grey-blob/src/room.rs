@@ -1,8 +1,9 @@
 //! The disk space that new content leaves. Large content leaves more, so that it cannot keep small tasks from running.
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// The largest content that counts as small.
 const SMALL_BYTES: u64 = 256 << 10;
@@ -34,13 +35,13 @@ impl Room {
             if size_bytes > SMALL_BYTES { self.margins.large_bytes } else { self.margins.small_bytes };
         let fits = margin == 0 || more_bytes <= free_bytes(directory).saturating_sub(margin);
         if !fits {
-            *self.refused_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *self.refused_at.lock() = Some(Instant::now());
         }
         fits
     }
 
     pub(crate) fn holds_back(&self, directory: &Path) -> bool {
-        let refused_at = *self.refused_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused_at = *self.refused_at.lock();
         refused_at.is_some_and(|at| at.elapsed() < REFUSAL_SHOWN)
             || free_bytes(directory) < self.margins.large_bytes
     }

@@ -9,11 +9,12 @@ use std::fs::{DirEntry, File, Metadata};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::checked::Checked;
 use crate::damage::Damage;
@@ -57,15 +58,15 @@ impl Watch {
         let [.., last] = digest.0;
         // The remainder is below the number of places, so the place is there.
         let place = self.places.get(usize::from(last) % self.places.len()).unwrap_or(&self.places[0]);
-        place.lock().unwrap_or_else(PoisonError::into_inner)
+        place.lock()
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 
     fn reuse(&self) -> MutexGuard<'_, Reuse> {
-        self.reuse.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reuse.lock()
     }
 
     /// Moves a file into place. It keeps the promise of the file that it replaces.

@@ -263,8 +263,8 @@ impl Journal {
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
     use std::io;
-    use std::sync::Mutex;
 
     use super::*;
 
@@ -280,17 +280,17 @@ mod tests {
 
     impl DiskFile for Shared {
         fn length(&self) -> io::Result<u64> {
-            Ok(self.0.bytes.lock().unwrap().len() as u64)
+            Ok(self.0.bytes.lock().len() as u64)
         }
 
         fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
             let offset = usize::try_from(offset).unwrap();
-            out.copy_from_slice(&self.0.bytes.lock().unwrap()[offset..offset + out.len()]);
+            out.copy_from_slice(&self.0.bytes.lock()[offset..offset + out.len()]);
             Ok(())
         }
 
         fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-            let (mut bytes, room) = (self.0.bytes.lock().unwrap(), *self.0.room.lock().unwrap());
+            let (mut bytes, room) = (self.0.bytes.lock(), *self.0.room.lock());
             let offset = usize::try_from(offset).unwrap();
             let end = (offset + data.len()).min(room);
             if bytes.len() < end {
@@ -303,7 +303,7 @@ mod tests {
         }
 
         fn set_len(&self, length: u64) -> io::Result<()> {
-            self.0.bytes.lock().unwrap().resize(usize::try_from(length).unwrap(), 0);
+            self.0.bytes.lock().resize(usize::try_from(length).unwrap(), 0);
             Ok(())
         }
 
@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn compact_removes_removed_values_from_the_file() {
         let disk = Shared(Arc::new(Small { bytes: Mutex::default(), room: Mutex::new(usize::MAX) }));
-        let has = |text: &[u8]| disk.0.bytes.lock().unwrap().windows(text.len()).any(|part| part == text);
+        let has = |text: &[u8]| disk.0.bytes.lock().windows(text.len()).any(|part| part == text);
         let mut journal = Journal::open(Arc::new(disk.clone())).unwrap();
         journal.change(vec![(1, Some(b"password".to_vec())), (2, Some(b"kept".to_vec()))]).unwrap();
         journal.change(vec![(1, None)]).unwrap();
@@ -362,11 +362,11 @@ mod tests {
         assert!(!journal.try_again().unwrap());
         // Then: the next process finds the earlier change, and a retry succeeds when there is room.
         let next = Journal::open(Arc::new(Shared(Arc::new(Small {
-            bytes: Mutex::new(disk.0.bytes.lock().unwrap().clone()),
+            bytes: Mutex::new(disk.0.bytes.lock().clone()),
             room: Mutex::new(usize::MAX),
         }))));
         assert_eq!(next.unwrap().entries().keys().copied().collect::<Vec<_>>(), [1]);
-        *disk.0.room.lock().unwrap() = usize::MAX;
+        *disk.0.room.lock() = usize::MAX;
         assert!(journal.try_again().unwrap());
         journal.change(vec![(1, None)]).unwrap();
         let again = Journal::open(Arc::new(disk)).unwrap();

@@ -5,12 +5,13 @@
 //! the whole process.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use grey_core::{ConfirmTime, MAX_CLOCK_SKEW_MS, Uptime};
 use grey_proof::Digest;
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The date of this machine's boot by the last majority of clocks; 0 if there was none.
@@ -74,11 +75,11 @@ pub fn skew(cluster_ms: u64) -> Option<String> {
 
 /// The milliseconds by which the machine of each server that answers is ahead of [`wall_ms`], by the server's number.
 pub fn offsets_ms() -> BTreeMap<u64, i64> {
-    OFFSETS_MS.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    OFFSETS_MS.lock().clone()
 }
 
 pub fn set_offsets(offsets_ms: BTreeMap<u64, i64>) {
-    *OFFSETS_MS.lock().unwrap_or_else(PoisonError::into_inner) = offsets_ms;
+    *OFFSETS_MS.lock() = offsets_ms;
 }
 
 /// Lets the time from a boot to the start of this process count, which is most of it for a local cluster. Servers must

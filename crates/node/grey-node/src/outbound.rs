@@ -1,13 +1,14 @@
 //! HTTP requests to hosts outside of the cluster. Each has time limits, follows no redirect, and reads a bounded answer.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::{Request, StatusCode, Uri};
 use grey_core::WebhookUrl;
 use grey_machine::addresses::is_machine_local;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, Proxy, Response, Url};
 use tokio::time::{timeout, timeout_at};
@@ -182,7 +183,7 @@ impl Roots {
     fn tls(&self) -> Result<Arc<ClientConfig>, String> {
         let mut roots = match self {
             Roots::Own(trust) => return Ok(trust.config()),
-            Roots::Machine(roots) => roots.lock().unwrap_or_else(PoisonError::into_inner),
+            Roots::Machine(roots) => roots.lock(),
         };
         if let Some((_, config)) = roots.as_ref().filter(|(read, _)| read.elapsed() < ROOTS_INTERVAL) {
             return Ok(config.clone());

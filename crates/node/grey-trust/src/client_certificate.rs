@@ -1,8 +1,9 @@
 //! The operator's own certificate, which servers show to clients other than nodes.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -55,7 +56,7 @@ impl ClientCertificate {
     /// As [`ClientCertificate::from_pem`].
     pub fn replace(&self, certificate: &[u8], key: &[u8]) -> Result<(), TrustError> {
         let next = Arc::new(certified(certificate, key)?);
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = next;
+        *self.0.write() = next;
         Ok(())
     }
 
@@ -65,7 +66,7 @@ impl ClientCertificate {
     }
 
     fn shown(&self) -> Arc<CertifiedKey> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().clone()
     }
 }
 

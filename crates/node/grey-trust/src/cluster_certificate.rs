@@ -1,7 +1,8 @@
 //! The cluster's own certificates for clients. The signatures that a client verifies decide which one it gets.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::SignatureScheme;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -35,9 +36,9 @@ impl ClusterCertificate {
     /// [`TrustError::Certificate`] for an invalid address; then the previous certificate stays.
     pub fn issue(&self, authority: &Authority, addresses: &[String], wall_ms: u64) -> Result<(), TrustError> {
         let issued = Arc::new(authority.issue_p256(addresses, wall_ms)?);
-        *self.p256.write().unwrap_or_else(PoisonError::into_inner) = Some(issued);
+        *self.p256.write() = Some(issued);
         let named = (addresses.len() > 1).then(|| authority.issue_ed25519(addresses, wall_ms)).transpose()?;
-        *self.ed25519.write().unwrap_or_else(PoisonError::into_inner) = named.map(Arc::new);
+        *self.ed25519.write() = named.map(Arc::new);
         Ok(())
     }
 }
@@ -45,11 +46,11 @@ impl ClusterCertificate {
 impl ResolvesServerCert for ClusterCertificate {
     fn resolve(&self, client_hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         if !client_hello.signature_schemes().contains(&SignatureScheme::ED25519)
-            && let Some(p256) = self.p256.read().unwrap_or_else(PoisonError::into_inner).clone()
+            && let Some(p256) = self.p256.read().clone()
         {
             return Some(p256);
         }
-        let named = self.ed25519.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let named = self.ed25519.read().clone();
         // `grey` verifies only Ed25519 as nodes do, but asks for HTTP/1.1.
         let asks_for_http_1 =
             client_hello.alpn().is_some_and(|mut protocols| protocols.all(|name| name == b"http/1.1"));

@@ -1,8 +1,9 @@
 //! A node's identity in TLS: its key and certificates, which are replaced before they expire.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::ring::sign::any_eddsa_type;
 use rustls::pki_types::CertificateDer;
@@ -113,18 +114,17 @@ impl IdentityHandle {
     /// # Errors
     /// [`TrustError::Tls`] when the key cannot be used.
     pub fn replace(&self, identity: &TlsIdentity) -> Result<(), TrustError> {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) =
-            (Arc::new(identity.certified()?), identity.expires_ms);
+        *self.0.write() = (Arc::new(identity.certified()?), identity.expires_ms);
         Ok(())
     }
 
     /// The expiry of the current certificate by the local wall clock, in milliseconds since 1970.
     pub fn expires_ms(&self) -> u64 {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).1
+        self.0.read().1
     }
 
     fn shown(&self) -> Arc<CertifiedKey> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).0.clone()
+        self.0.read().0.clone()
     }
 }
 

@@ -1,10 +1,11 @@
 //! TLS 1.3 between nodes, and the verification of a peer's certificate.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use grey_core::NodeRole;
 use grey_proof::Digest;
+use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ClientConfig, Resumption};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature};
@@ -40,11 +41,11 @@ impl Trust {
 
     /// Pins the keys of these servers by their digests. The dates of their certificates do not count.
     pub fn pin(&self, keys: impl IntoIterator<Item = Digest>) {
-        *self.pinned.write().unwrap_or_else(PoisonError::into_inner) = keys.into_iter().collect();
+        *self.pinned.write() = keys.into_iter().collect();
     }
 
     fn is_pinned(&self, key: &Digest) -> bool {
-        self.pinned.read().unwrap_or_else(PoisonError::into_inner).contains(key)
+        self.pinned.read().contains(key)
     }
 
     /// Whether a node's chain is valid at a time, milliseconds since 1970.

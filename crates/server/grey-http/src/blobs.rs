@@ -24,7 +24,7 @@ use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_server::auth;
 use grey_server::auth::{Principal, Scope};
-use grey_server::node::Node;
+use grey_server::node::{Node, StoredWork};
 use grey_server::problems::{batch_refused, blob_refused, content_refused};
 use grey_server::submission::checks::usable;
 use grey_server::submission::{claims, uploads};
@@ -101,7 +101,7 @@ pub(crate) async fn create(
 ) -> Result<Response, Refusal> {
     let scope = principal.scope();
     let place = Arc::new(node.admit_upload(scope).await?);
-    let until = node.blobs.kept_here(node.retention.promised_until());
+    let until = node.stored.blobs.kept_here(node.stored.retention.promised_until());
     let number = |name| value::<u64>(name, query.get(name).map_or("", String::as_str));
     let part = match query.get("digest") {
         None => None,
@@ -128,17 +128,17 @@ pub(crate) async fn create(
                     drop(place);
                 }));
             }
-            arrived.map_err(|problem| if node.leads() { problem } else { leader_changed() })
+            arrived.map_err(|problem| if node.live.leads() { problem } else { leader_changed() })
         })
         .await?
     } else {
-        of_operator(&node, part, request.into_body(), until).await?
+        of_operator(&node.stored, part, request.into_body(), until).await?
     };
     let (Arrived::Whole(blob) | Arrived::Bytes(blob)) = arrived;
     if let Arrived::Whole(_) = arrived {
         // The blob is durable before the response, so the loss of any server is harmless.
-        node.blobs.spread(&blob.digest, sender(scope)).await.map_err(not_spread)?;
-        acknowledge(&node, scope, blob).await?;
+        node.stored.blobs.spread(&blob.digest, sender(scope)).await.map_err(not_spread)?;
+        acknowledge(&node.stored, scope, blob).await?;
     }
     json(&BlobCreated { digest: blob.digest.to_string(), size_bytes: blob.size_bytes })
 }
@@ -173,17 +173,17 @@ pub(crate) async fn create_batch(
         let _place = place;
         if let Scope::Only(tenant) = scope {
             let charged = uploads::charge_batch(&own, tenant, charged).await;
-            charged.map_err(|problem| if own.leads() { problem } else { leader_changed() })?;
+            charged.map_err(|problem| if own.live.leads() { problem } else { leader_changed() })?;
         }
-        let until = own.blobs.kept_here(own.retention.promised_until());
-        own.blobs.spread_batch(files, until, sender(scope)).await.map_err(|error| match error {
+        let until = own.stored.blobs.kept_here(own.stored.retention.promised_until());
+        own.stored.blobs.spread_batch(files, until, sender(scope)).await.map_err(|error| match error {
             BlobsError::Local(error) => upload_refused(error),
             error => not_spread(error),
         })
     })
     .await?;
     for blob in blobs {
-        acknowledge(&node, scope, blob).await?;
+        acknowledge(&node.stored, scope, blob).await?;
     }
     json(&BlobsCreated { digests })
 }
@@ -197,18 +197,18 @@ async fn detached<T: Send + 'static>(
 
 /// Stores the body of a principal that belongs to no tenant, and so has no quota.
 async fn of_operator(
-    node: &Node,
+    stored: &StoredWork,
     part: Option<Part>,
     body: Body,
     until: SystemTime,
 ) -> Result<Arrived, Refusal> {
     let Some(Part { blob, offset }) = part else {
-        let (digest, size_bytes) = received(&node.blobs.local, body, NEXT_PIECE, until).await?;
+        let (digest, size_bytes) = received(&stored.blobs.local, body, NEXT_PIECE, until).await?;
         return Ok(Arrived::Whole(BlobReference { digest, size_bytes }));
     };
     let (key, pieces) = (upload_key(Scope::All, blob.digest), steady(body, NEXT_PIECE, MIN_UPLOAD_RATE));
     Ok(
-        match node
+        match stored
             .blobs
             .local
             .put_part(key, (offset, blob.size_bytes), pieces, until)
@@ -235,10 +235,10 @@ fn leader_changed() -> Problem {
 }
 
 /// Makes sure that the sender can name a blob.
-async fn acknowledge(node: &Node, scope: Scope, blob: BlobReference) -> Result<(), Refusal> {
+async fn acknowledge(stored: &StoredWork, scope: Scope, blob: BlobReference) -> Result<(), Refusal> {
     if scope == Scope::All {
-        claims::record_of_operator(node, blob).await?;
-    } else if !node.leads() {
+        claims::record_of_operator(stored, blob).await?;
+    } else if !stored.live.leads() {
         return Err(Refusal(leader_changed()));
     }
     Ok(())
@@ -252,7 +252,7 @@ pub(crate) async fn parts(
 ) -> Result<Response, Refusal> {
     let BlobRequest { digest, size_bytes } = parse(&whole(body)?, "the blob")?;
     let (blob, scope) = (BlobReference { digest: value("digest", &digest)?, size_bytes }, principal.scope());
-    if !node.blobs.signs_parts() {
+    if !node.stored.blobs.signs_parts() {
         let problem =
             Problem::new(ErrorCode::Conflict, "this cluster keeps files on the disks of its servers");
         return Err(Refusal(problem.hint("send it with POST /v1/blobs")));
@@ -263,13 +263,13 @@ pub(crate) async fn parts(
         let _place = place;
         match scope {
             Scope::Only(tenant) => charged::receive_parts((&own, tenant), blob).await,
-            _ => own.blobs.receive_parts(blob, sender(scope)).await.map_err(content_refused),
+            _ => own.stored.blobs.receive_parts(blob, sender(scope)).await.map_err(content_refused),
         }
     });
     match upload.await? {
         Upload::Unfinished(parts) => json(&parts),
         Upload::Whole => {
-            acknowledge(&node, scope, blob).await?;
+            acknowledge(&node.stored, scope, blob).await?;
             json(&BlobParts { size_bytes, parts: Vec::new() })
         }
         Upload::Mismatch => {
@@ -289,7 +289,7 @@ pub(crate) async fn prune(
     Extension(principal): Extension<Principal>,
     Path(name): Path<String>,
 ) -> Result<Response, Refusal> {
-    let (user, _) = auth::submitter_and_suspension(&node.membership(), &principal, Some(&name))?;
+    let (user, _) = auth::submitter_and_suspension(&node.live.membership(), &principal, Some(&name))?;
     let (deleted_bytes, kept_bytes) = uploads::prune(&node, user.id).await?;
     json(&UploadsDeleted { tenant: user.tenant, deleted_bytes, kept_bytes })
 }
@@ -309,26 +309,26 @@ pub(crate) async fn missing(
     let digests = query.digests.iter().map(|digest| value("digests", digest));
     let digests = digests.collect::<Result<Vec<Digest>, Refusal>>()?;
     // The client does not send blobs that are present, so they must stay until a submission refers to them.
-    let until = node.retention.promised_until();
+    let until = node.stored.retention.promised_until();
     let (node, scope) = (&*node, principal.scope());
-    claims::learn(node, scope, digests.clone()).await?;
+    claims::learn(&node.stored, scope, digests.clone()).await?;
     // A blob that only other tenants have sent counts as missing.
-    let sent = digests.iter().filter(|digest| node.claims.may_name(scope, digest)).copied().collect();
+    let sent = digests.iter().filter(|digest| node.stored.claims.may_name(scope, digest)).copied().collect();
     // An operator may name any digest, and most of these are new to the other servers, too.
     let search = if scope == Scope::All { Search::OwnCopies } else { Search::Cluster };
-    let found = node.blobs.retain_all(sent, until, search).await.map_err(content_refused)?;
+    let found = node.stored.blobs.retain_all(sent, until, search).await.map_err(content_refused)?;
     let sizes = digests.iter().map(|digest| found.get(digest).copied().unwrap_or(0));
     let sizes_bytes = if found.is_empty() { Vec::new() } else { sizes.collect() };
     let missing: Vec<Digest> = digests.into_iter().filter(|digest| !found.contains_key(digest)).collect();
-    let received = missing
-        .iter()
-        .map(|digest| (digest, node.blobs.local.received_bytes(&upload_key(principal.scope(), *digest))));
+    let received = missing.iter().map(|digest| {
+        (digest, node.stored.blobs.local.received_bytes(&upload_key(principal.scope(), *digest)))
+    });
     let received =
         received.filter(|(_, bytes)| *bytes > 0).map(|(digest, bytes)| (digest.to_string(), bytes));
     json(&BlobsMissing {
         sizes_bytes,
         received: Some(received.collect()),
-        has_bucket: node.blobs.signs_parts(),
+        has_bucket: node.stored.blobs.signs_parts(),
         missing: missing.iter().map(Digest::to_string).collect(),
     })
 }
@@ -343,18 +343,19 @@ pub(crate) async fn read(
     let number = |name| query.get(name).map(|text| value::<u64>(name, text)).transpose();
     let (digest, offset, size_bytes): (Digest, _, _) =
         (value("digest", &digest)?, number("offset")?, number("size_bytes")?);
-    if principal.scope() == Scope::All && !node.is_local {
+    if principal.scope() == Scope::All && !node.live.is_local {
         // A new leader may not have applied the last deletion yet.
-        node.control.read_linearizable(|_| ()).await?;
+        node.live.control.read_linearizable(|_| ()).await?;
     }
-    claims::learn(&node, principal.scope(), vec![digest]).await?;
-    let found = usable(&node, principal.scope(), &digest, None).await?;
+    claims::learn(&node.stored, principal.scope(), vec![digest]).await?;
+    let found = usable(&node.stored, principal.scope(), &digest, None).await?;
     if found.is_none() || size_bytes.or(found) != found {
         return Err(Problem::new(ErrorCode::NotFound, format!("there is no blob {digest}")).into());
     }
     super::metered::take_for_download(found.unwrap_or(0))?;
-    let (_, pieces) = node.blobs.reader(&digest, offset.unwrap_or(0)).await.map_err(content_refused)?;
-    let open = node.activity.enter();
+    let (_, pieces) =
+        node.stored.blobs.reader(&digest, offset.unwrap_or(0)).await.map_err(content_refused)?;
+    let open = node.monitoring.activity.enter();
     // An open response keeps the node from being idle.
     Ok(typed(
         "application/octet-stream",

@@ -14,6 +14,7 @@ pub mod metrics_listener;
 mod middleware;
 mod objects;
 mod open_stream;
+mod part;
 mod query;
 mod reply;
 mod tasks;
@@ -255,7 +256,7 @@ fn routes(node: Arc<Node>, entrance: Entrance, forwarder: Option<Forwarder>) -> 
         .with_state(node.clone());
     let leader_wait = forwarder
         .is_some()
-        .then(|| middleware::leader_wait::LeaderWait::start(node.role.clone(), node.server));
+        .then(|| middleware::leader_wait::LeaderWait::start(node.live.role.clone(), node.live.server));
     let state = Arc::new(MiddlewareState {
         entrance,
         node,
@@ -280,7 +281,7 @@ fn with_remote_execution(api: Router, state: Arc<MiddlewareState>) -> Router {
     });
     let has_tenant = Box::new(move |headers: &axum::http::HeaderMap, name: &str| {
         let visible = state.sender(headers).visible();
-        state.node.membership().tenant_called(name).is_some_and(|tenant| visible.has(tenant.id))
+        state.node.live.membership().tenant_called(name).is_some_and(|tenant| visible.has(tenant.id))
     });
     let services = grey_reapi::routes(grey_reapi::Api {
         routes: web_page::in_process(api.clone()),

@@ -186,12 +186,12 @@ impl Source {
         );
         if let Some(node) = &self.server {
             let (reply, sample) = oneshot::channel();
-            node.control.sender.send(Message::CollectMetrics(reply)).ok()?;
+            node.live.control.sender.send(Message::CollectMetrics(reply)).ok()?;
             sample.await.ok()?.expose(&mut exposition);
             self.meters.expose(&mut exposition);
             expose_node(node, &mut exposition);
             let status = super::cluster::status(node, grey_server::auth::Scope::Nothing, true).await.ok()?;
-            grey_server::metrics::health::expose(&status.health?, node.leads(), &mut exposition);
+            grey_server::metrics::health::expose(&status.health?, node.live.leads(), &mut exposition);
         }
         if let Some(worker) = &self.worker {
             let (reply, sample) = oneshot::channel();
@@ -207,19 +207,19 @@ fn expose_node(node: &Node, exposition: &mut Exposition) {
     exposition.gauge(
         "missing_copies",
         "Files that this server should have, and could not copy",
-        node.blobs.missing.count(),
+        node.stored.blobs.missing.count(),
     );
     exposition.totals(
         "bucket_requests",
         "Requests of this server to the bucket, by operation and outcome",
-        node.blobs.bucket_requests(),
+        node.stored.blobs.bucket_requests(),
     );
     exposition.gauge(
         "history_kept_index",
         "Index of the last entry whose history is stored",
-        *node.control.kept.borrow(),
+        *node.live.control.kept.borrow(),
     );
-    let issuing = node.issuing.as_ref().and_then(|issuing| issuing.status());
+    let issuing = node.keys.issuing.as_ref().and_then(|issuing| issuing.status());
     exposition.gauge(
         "authority_expires_seconds",
         "Unix time at which the issuing key expires; 0 if there is none",
@@ -241,9 +241,9 @@ fn expose_node(node: &Node, exposition: &mut Exposition) {
     exposition.bytes(
         "disk_floor",
         "Free space below which the server accepts no new work",
-        node.disk.floor_bytes(),
+        node.stored.disk.floor_bytes(),
     );
-    let kept = node.retention.status(&node.records);
+    let kept = node.stored.retention.status(&node.stored.records);
     exposition.bytes("history", "Size of the stored history", kept.history_bytes);
     exposition.bytes("blobs", "Size of the blobs at the last scan", kept.blob_bytes.unwrap_or(0));
 }

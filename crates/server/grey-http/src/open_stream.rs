@@ -12,7 +12,7 @@ use grey_server::auth::task_token::TaskClaim;
 use grey_server::auth::{Principal, may_use};
 use grey_server::concurrency_limit::Permit;
 use grey_server::control_client::ControlClient;
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 use grey_server::problems::gone;
 use tokio::sync::watch;
 
@@ -32,8 +32,8 @@ pub(crate) async fn principal_of_task(
 }
 
 /// Gets the reason when the right of an attempt has ended. The checks stop when the receiver is dropped.
-fn watch_task(node: &Node, claim: TaskClaim) -> watch::Receiver<Option<Problem>> {
-    let (control, membership) = (node.control.clone(), node.membership.clone());
+fn watch_task(live: &LiveState, claim: TaskClaim) -> watch::Receiver<Option<Problem>> {
+    let (control, membership) = (live.control.clone(), live.membership.clone());
     let (end, ended) = watch::channel(None);
     spawn_future(async move {
         while tokio::time::timeout(TASK_CHECK_INTERVAL, end.closed()).await.is_err() {
@@ -59,15 +59,15 @@ pub(crate) struct Session {
 impl Session {
     /// Opens a session, within the limit of open streams.
     pub(crate) async fn open(node: &Node, principal: Principal) -> Result<Session, Problem> {
-        let place = node.open_streams.take(principal.scope()).await?;
-        Ok(Session { _place: Some(place), ..Session::of_wait(node, principal) })
+        let place = node.admission.open_streams.take(principal.scope()).await?;
+        Ok(Session { _place: Some(place), ..Session::of_wait(&node.live, principal) })
     }
 
     /// The session of a request that waits for the end of a task. It takes no place of a stream.
-    pub(crate) fn of_wait(node: &Node, principal: Principal) -> Session {
-        let task_end = principal.task().map(|claim| watch_task(node, claim));
-        let run_as = grey_server::submission::run_as::of(node, &principal);
-        Session { principal, run_as, membership: node.membership.clone(), task_end, _place: None }
+    pub(crate) fn of_wait(live: &LiveState, principal: Principal) -> Session {
+        let task_end = principal.task().map(|claim| watch_task(live, claim));
+        let run_as = grey_server::submission::run_as::of(live, &principal);
+        Session { principal, run_as, membership: live.membership.clone(), task_end, _place: None }
     }
 
     /// The remaining validity of the token, or the reason why it is invalid. `None` for a principal without a token.

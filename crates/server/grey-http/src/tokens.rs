@@ -16,11 +16,12 @@ use grey_node::random::random;
 use grey_proof::Digest;
 use grey_server::auth::person::ROOT_KEY_ACTOR;
 use grey_server::auth::{Principal, Scope, not_there, person, role_of, unknown_tenant};
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node, StoredWork};
 use grey_server::views;
 use grey_trust::ApiToken;
 
 use super::reply::{Refusal, json, parse, whole};
+use crate::part::Part;
 
 pub(crate) fn status(membership: &MembershipView, row: &TokenRow, wall_ms: u64) -> TokenStatus {
     let role = role_of(row.role);
@@ -50,8 +51,8 @@ fn is_its(principal: &Principal, row: &TokenRow) -> bool {
 }
 
 /// All tokens of the current state.
-async fn rows(node: &Node) -> Result<Vec<TokenRow>, Problem> {
-    node.control.read_linearizable(|replica| replica.state().tokens().cloned().collect()).await
+async fn rows(live: &LiveState) -> Result<Vec<TokenRow>, Problem> {
+    live.control.read_linearizable(|replica| replica.state().tokens().cloned().collect()).await
 }
 
 /// The error of a token's creation, with a remedy if its outcome is unknown. Nobody can repeat the request, because the
@@ -118,8 +119,8 @@ pub(crate) async fn list(
     State(node): State<Arc<Node>>,
     Extension(principal): Extension<Principal>,
 ) -> Result<Response, Refusal> {
-    let (membership, wall_ms) = (node.membership(), wall_ms());
-    let mut rows = rows(&node).await?;
+    let (membership, wall_ms) = (node.live.membership(), wall_ms());
+    let mut rows = rows(&node.live).await?;
     rows.retain(|row| is_its(&principal, row));
     rows.sort_by_key(|row| (row.created_wall_ms, row.id));
     json(&TokenList { tokens: rows.iter().map(|row| status(&membership, row, wall_ms)).collect() })
@@ -127,12 +128,12 @@ pub(crate) async fn list(
 
 /// `POST /v1/tokens`.
 pub(crate) async fn create(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Extension(principal): Extension<Principal>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let request: TokenRequest = parse(&whole(body)?, "the token")?;
-    let (membership, wall_ms) = (node.membership(), wall_ms());
+    let (membership, wall_ms) = (stored.live.membership(), wall_ms());
     let tenant = tenant_of(&membership, &principal, request.role, request.tenant.as_deref())?;
     must_have_own_name(&request.name, tenant.is_some())?;
     must_last(request.valid_ms, limits::TOKEN_MS)?;
@@ -148,24 +149,25 @@ pub(crate) async fn create(
     };
     let mut added = TokenFields::default();
     if let Some(same_as) = &request.same_as {
-        added.person = Some(Box::new(person_named(&node, &principal, &row, same_as).await?));
+        added.person = Some(Box::new(person_named(&stored, &principal, &row, same_as).await?));
     }
-    let created = node.control.propose(Command::CreateToken(CreateToken { token: row.clone(), added })).await;
+    let created =
+        stored.live.control.propose(Command::CreateToken(CreateToken { token: row.clone(), added })).await;
     let remedy = "revoke the token if `grey token list` shows it, and create another one";
     created.map_err(|problem| not_created(problem, remedy))?;
-    json(&TokenCreated { token: token.reveal(), status: status(&node.membership(), &row, wall_ms) })
+    json(&TokenCreated { token: token.reveal(), status: status(&stored.live.membership(), &row, wall_ms) })
 }
 
 /// The person that `same_as` names for a new token: by the name of a token, the id of a job, or the id of a token.
 async fn person_named(
-    node: &Node,
+    stored: &StoredWork,
     principal: &Principal,
     new: &TokenRow,
     same_as: &str,
 ) -> Result<TokenPerson, Problem> {
-    let mut rows = rows(node).await?;
+    let mut rows = rows(&stored.live).await?;
     rows.retain(|row| row.tenant == new.tenant);
-    let membership = node.membership();
+    let membership = stored.live.membership();
     let mut named =
         rows.iter().filter(|row| row.name == same_as).map(|row| person::of_token(&membership, row));
     if let Some(first) = named.next() {
@@ -177,7 +179,7 @@ async fn person_named(
         return Ok(first);
     }
     if let Some(job) = same_as.strip_prefix('j').and_then(|_| same_as.parse().ok()) {
-        return person_of_job(node, principal, new, job).await;
+        return person_of_job(stored, principal, new, job).await;
     }
     let row = one_of(&rows, same_as, ("token", "token list"), |row| row.id).map_err(|problem| {
         problem.field("same_as").hint(
@@ -189,17 +191,17 @@ async fn person_named(
 
 /// The owner of a job, whose tokens may all be gone.
 async fn person_of_job(
-    node: &Node,
+    stored: &StoredWork,
     principal: &Principal,
     new: &TokenRow,
     job: JobId,
 ) -> Result<TokenPerson, Problem> {
     let missing = || not_there(Subject::Job, &job.to_string()).field("same_as");
-    let tenant = views::tenant_of_job(node, job).await?.ok_or_else(missing)?;
+    let tenant = views::tenant_of_job(stored, job).await?.ok_or_else(missing)?;
     if !principal.scope().has(tenant) {
         return Err(missing());
     }
-    let (info, groups) = views::groups(node, job).await?;
+    let (info, groups) = views::groups(stored, job).await?;
     let (_, first) = groups.first().ok_or_else(missing)?;
     if let Some(user) = &first.options.run_as {
         let problem =
@@ -240,15 +242,15 @@ pub(crate) fn must_last(valid_ms: u64, longest_ms: u64) -> Result<(), Refusal> {
 
 /// `DELETE /v1/tokens/{id}`: the whole digest, or enough of its beginning to name one token.
 pub(crate) async fn revoke(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
-    let mut rows = rows(&node).await?;
+    let mut rows = rows(&live).await?;
     rows.retain(|row| is_its(&principal, row));
     let row = one_of(&rows, &id, ("token", "token list"), |row| row.id)?;
-    node.control.propose(Command::RevokeToken(RevokeToken { id: row.id })).await?;
-    json(&status(&node.membership(), row, wall_ms()))
+    live.control.propose(Command::RevokeToken(RevokeToken { id: row.id })).await?;
+    json(&status(&live.membership(), row, wall_ms()))
 }
 
 /// The only item whose digest begins with `text`, which must have 8 digits or more. Errors name the item as `what`, and

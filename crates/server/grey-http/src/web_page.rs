@@ -10,13 +10,14 @@ use axum::response::Response;
 use grey_api::{ErrorCode, HttpBody, Identity, InProcessApi, Problem, WebPage};
 use grey_node::memory::ConnectionMemory;
 use grey_server::auth::{Entrance, Principal};
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 use grey_server::node_rpc::Connection;
 use grey_server::problems::gone;
 use tokio::sync::oneshot;
 use tower::ServiceExt;
 
 use super::reply::{Refusal, json};
+use crate::part::Part;
 
 /// Keeps the client's address for the audit log, and the memory of its connection.
 fn keep_client(from: &Extensions, to: &mut Extensions) {
@@ -54,15 +55,15 @@ pub(crate) fn with_page(api: Router, entrance: &Entrance, node: &Node) -> Router
 
 /// `GET /v1/identity`.
 pub(crate) async fn identity(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     Extension(principal): Extension<Principal>,
 ) -> Result<Response, Refusal> {
-    let caller = grey_server::auth::person::Caller::of(&node.membership(), &principal);
+    let caller = grey_server::auth::person::Caller::of(&live.membership(), &principal);
     json(&Identity {
         name: principal.name().to_owned(),
         role: principal.role_name().to_owned(),
         user: caller.run_as.as_ref().map(grey_server::views::mapped_user),
-        tenant: principal.tenant().map(|tenant| node.tenant_name(tenant)),
+        tenant: principal.tenant().map(|tenant| live.tenant_name(tenant)),
         persons: caller.owners.iter().map(ToString::to_string).collect(),
     })
 }

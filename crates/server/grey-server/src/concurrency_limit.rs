@@ -2,11 +2,12 @@
 //! takes all places.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grey_api::{ErrorCode, Problem};
 use grey_core::TenantId;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::auth::Scope;
@@ -68,7 +69,7 @@ impl ConcurrencyLimit {
     }
 
     fn part_of(&self, tenant: TenantId) -> Arc<Semaphore> {
-        let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tenants = self.tenants.lock();
         if let Some(part) = tenants.get(&tenant).and_then(Weak::upgrade) {
             return part;
         }
@@ -138,7 +139,7 @@ mod tests {
         for tenant in 10..20 {
             assert!(places.take(Scope::Only(TenantId(tenant))).await.is_ok());
         }
-        assert!(places.tenants.lock().unwrap().len() <= 2);
+        assert!(places.tenants.lock().len() <= 2);
     }
 
     #[tokio::test]
@@ -153,7 +154,7 @@ mod tests {
         let held = places.take(RED).await.unwrap();
         let (waiting, patient) =
             (places.clone(), tokio::spawn(async move { places.take(RED).await.map(drop) }));
-        while waiting.tenants.lock().unwrap().values().all(|part| part.strong_count() < 2) {
+        while waiting.tenants.lock().values().all(|part| part.strong_count() < 2) {
             tokio::task::yield_now().await;
         }
         drop(held);

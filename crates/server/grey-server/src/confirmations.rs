@@ -4,11 +4,12 @@
 //! paths. Nothing here is stored: a new leader asks again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_core::{JobId, Reads, TaskId, TaskSpec, TenantId};
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 /// Checks that run at once, and the most tasks that wait for one.
@@ -87,7 +88,7 @@ impl Default for Confirmations {
 
 impl Confirmations {
     fn board(&self) -> MutexGuard<'_, Board> {
-        self.board.lock().unwrap_or_else(PoisonError::into_inner)
+        self.board.lock()
     }
 
     /// Whether a task's stored result is a hit. `None` while the task has to wait; its question is then among `new`,

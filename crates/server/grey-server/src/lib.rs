@@ -24,6 +24,7 @@ pub mod oidc;
 pub mod problems;
 pub mod proofs;
 pub mod provenance;
+pub mod raise_obstacle;
 pub mod remote_logs;
 pub mod retention;
 pub mod samples;

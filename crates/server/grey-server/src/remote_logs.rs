@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use grey_node::attempts::StreamId;
 use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_wire::{ExecRequest, StreamPiece, StreamRequest};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::oneshot;
 
@@ -86,7 +87,7 @@ pub struct RemoteLogs {
 
 impl RemoteLogs {
     fn workers(&self) -> MutexGuard<'_, BTreeMap<Digest, (u64, Sender<Asked>)>> {
-        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.workers.lock()
     }
 
     /// Registers the connection of a worker, which can be asked until the returned value is dropped.
@@ -151,7 +152,7 @@ impl RemoteLogs {
     }
 
     fn checks(&self) -> MutexGuard<'_, Vec<Weak<(Digest, Digest)>>> {
-        let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checks = self.checks.lock();
         checks.retain(|check| check.strong_count() > 0);
         checks
     }
@@ -162,7 +163,7 @@ impl RemoteLogs {
     }
 
     fn programs(&self) -> MutexGuard<'_, BTreeMap<(Digest, u64), Awaited>> {
-        self.programs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.programs.lock()
     }
 
     /// Asks a worker to start a program inside of an attempt. The first piece of `input` names it. Returns whether the

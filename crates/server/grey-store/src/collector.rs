@@ -3,7 +3,7 @@
 //! The owner decides which segments to remove. The collector keeps segments that the log may regenerate, and records a
 //! removal durably before it removes the files.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use crate::history::{Block, HEADER_BYTES, HistoryReader, MAGIC, RecordKey, name};
 use crate::removed_segments::Horizons;
@@ -58,7 +58,7 @@ impl HistoryCollector {
 
     /// Every segment, oldest first.
     pub fn segments(&self) -> Vec<SegmentFacts> {
-        let segments = self.reader.segments.read().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.reader.segments.read();
         let settled_below = self.reader.standing.settled_below();
         let facts = segments.iter().map(|segment| SegmentFacts {
             number: segment.number,
@@ -83,7 +83,7 @@ impl HistoryCollector {
         about_bytes: usize,
         until: u64,
     ) -> Result<RecordBatch, StoreError> {
-        let segments = self.reader.segments.read().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.reader.segments.read();
         let mut batch = RecordBatch { records: Vec::new(), next: None };
         let Ok(position) = segments.binary_search_by_key(&number, |segment| segment.number) else {
             return Ok(batch);
@@ -168,7 +168,7 @@ impl HistoryCollector {
         changed.write(self.disk.as_ref())?;
         *self.reader.standing.gone() = changed;
         {
-            let mut segments = self.reader.segments.write().unwrap_or_else(PoisonError::into_inner);
+            let mut segments = self.reader.segments.write();
             segments.retain(|segment| segment.number != number);
         }
         remove_files(self.disk.as_ref(), number, &[name(number), note_name(number)])?;

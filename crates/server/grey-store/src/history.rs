@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 
 use crate::collector::{HistoryCollector, remove_files};
 use crate::removed_segments::{Horizons, RemovedSegments};
 use grey_disk::StoreError;
 use grey_disk::{Disk, DiskFile};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 /// The kind of a record. The owner assigns the numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -107,11 +108,11 @@ impl HistoryState {
 
     /// While this is locked, no new snapshot begins.
     pub(crate) fn snapshots(&self) -> MutexGuard<'_, Arc<()>> {
-        self.snapshots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.snapshots.lock()
     }
 
     pub(crate) fn gone(&self) -> MutexGuard<'_, RemovedSegments> {
-        self.gone.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gone.lock()
     }
 }
 
@@ -322,7 +323,7 @@ impl HistoryReader {
 
     /// Number of segments, and size of their records in bytes.
     pub fn size(&self) -> (u64, u64) {
-        let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.segments.read();
         (segments.len() as u64, segments.iter().map(|segment| segment.end).sum())
     }
 
@@ -372,7 +373,7 @@ impl HistoryReader {
         if from >= to {
             return Ok(Vec::new());
         }
-        let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.segments.read();
         let order =
             |left: RecordKey, right: RecordKey| if highest { right.cmp(&left) } else { left.cmp(&right) };
         let mut near = Vec::new();
@@ -534,7 +535,7 @@ impl HistoryWriter {
     }
 
     fn write_out(&mut self, added: Vec<(RecordKey, u64)>) -> Result<(), StoreError> {
-        let mut segments = self.segments.write().unwrap_or_else(PoisonError::into_inner);
+        let mut segments = self.segments.write();
         let Some(segment) = segments.last_mut() else { return Ok(()) };
         let written = segment.medium.write_at(self.length, &self.pending);
         written.map_err(|error| StoreError::io(&segment.name, "write", error))?;
@@ -549,7 +550,7 @@ impl HistoryWriter {
 
     /// Makes everything appended durable.
     pub fn sync(&self) -> Result<(), StoreError> {
-        let segments = self.segments.read().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.segments.read();
         match segments.last() {
             Some(segment) => segment.medium.sync().map_err(segment.io("sync")),
             None => Ok(()),
@@ -573,7 +574,7 @@ impl HistoryWriter {
 
     /// Closes the open segment with its index and begins the next.
     fn seal(&mut self) -> Result<(), StoreError> {
-        let mut segments = self.segments.write().unwrap_or_else(PoisonError::into_inner);
+        let mut segments = self.segments.write();
         let Some(segment) = segments.last_mut() else { return Ok(()) };
         let Index::Open(index) = &segment.index else { return Ok(()) };
         let (count, footer) = (index.len() as u64, footer(index));
@@ -641,7 +642,7 @@ pub(crate) fn open_sealed(disk: &dyn Disk, number: u32, names: &[String]) -> Res
 impl HistoryCollector {
     /// Checks the file of a segment as the next start would, and its index. Reading the records checks those.
     pub fn check_file(&self, number: u32) -> Result<(), StoreError> {
-        let segments = self.reader.segments.read().unwrap_or_else(PoisonError::into_inner);
+        let segments = self.reader.segments.read();
         let Some(segment) = segments.iter().find(|segment| segment.number == number) else { return Ok(()) };
         let names = self.disk.list().map_err(segment.io("list"))?;
         if !segment.is_sealed() {

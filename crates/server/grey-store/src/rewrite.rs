@@ -1,7 +1,7 @@
 //! Replaces or removes records of a sealed segment of history, while others of its records have to stay.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use crate::collector::HistoryCollector;
 use crate::history::{MAGIC, RecordKey, footer, frame, name, open_sealed};
@@ -109,7 +109,7 @@ impl HistoryCollector {
         medium.sync().map_err(io("sync"))?;
         drop(medium);
         // Readers use the old file until the new one has replaced it in the list.
-        let mut segments = self.reader.segments.write().unwrap_or_else(PoisonError::into_inner);
+        let mut segments = self.reader.segments.write();
         self.disk.replace(NEW_FILE, &name(number)).map_err(io("replace"))?;
         let names = [name(number)];
         let rewritten = open_sealed(self.disk.as_ref(), number, &names)?;

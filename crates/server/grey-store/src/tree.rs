@@ -1,8 +1,9 @@
 //! The hashes of the cluster's log of reports, 32 bytes each, in the order in which the tree completes them.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use grey_proof::Digest;
+use parking_lot::Mutex;
 
 use grey_disk::StoreError;
 use grey_disk::{Disk, DiskFile};
@@ -42,8 +43,8 @@ impl TreeFile {
         Ok(TreeFile { medium, reach: Arc::new(Mutex::new(Reach { hashes, absent })) })
     }
 
-    fn reach(&self) -> std::sync::MutexGuard<'_, Reach> {
-        self.reach.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn reach(&self) -> parking_lot::MutexGuard<'_, Reach> {
+        self.reach.lock()
     }
 
     /// Number of hashes, including absent ones.

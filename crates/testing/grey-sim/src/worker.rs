@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use grey_agent::{Agent, AgentOptions, Output, Start, StopReason, WorkerLeaseOptions};
 use grey_core::{
-    Abilities, Ability, AttemptId, AttemptResult, BlobReference, Content, FromWorker, Outcome, OutputFile,
-    Resources, SandboxLevel, Signer, ToWorker, Usage, WorkerMessage,
+    Abilities, Ability, AttemptId, AttemptResult, BlobReference, Content, FromWorker, Note, NoteKind,
+    Outcome, OutputFile, Resources, SandboxLevel, Signer, ToWorker, Usage, WorkerMessage,
 };
 use grey_disk::Journal;
 use grey_proof::{Digest, SigningKey, VerifyingKey};
@@ -345,6 +345,7 @@ impl Worker {
         }
         if self.shim.get(&attempt).is_some_and(|one| one.is_expired) {
             AttemptResult::LEASE_EXPIRED.clone_into(&mut result.message);
+            result.added.add_notes([Note::new(NoteKind::LeaseExpired, AttemptResult::LEASE_EXPIRED)]);
         }
         self.agent.finished(attempt, result, self.usage(&attempt));
     }

@@ -8,12 +8,13 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use grey_agent::{Execution, SharedDirectory};
 use grey_core::{UnixUser, amount};
 use grey_proof::{Digest, DigestBuilder};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::cached_logins;
 use crate::directory::disk_use::{DEPTH, DiskUse, measure};
@@ -66,7 +67,7 @@ impl DownloadCaches {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Tasks at the level `full` have another Unix user than the others, and so a cache of their own.

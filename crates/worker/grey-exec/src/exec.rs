@@ -9,9 +9,9 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
-use std::sync::{Mutex, PoisonError};
 
 use grey_core::AttemptId;
+use parking_lot::Mutex;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::pipe::PipeFlags;
 use rustix::pty::OpenptFlags;
@@ -71,7 +71,7 @@ impl ExecReports {
         let length = match datagram::receive(&self.socket, &mut bytes) {
             Got::Message(length, descriptors) => {
                 if let Some(terminal) = descriptors.into_iter().next() {
-                    *self.terminal.lock().unwrap_or_else(PoisonError::into_inner) = Some(terminal);
+                    *self.terminal.lock() = Some(terminal);
                 }
                 length
             }
@@ -85,7 +85,7 @@ impl ExecReports {
     /// The terminal of a program that has started, if it is another one than that in [`ExecStreams`]: the program's
     /// task has terminals of its own.
     pub fn terminal(&self) -> Option<OwnedFd> {
-        self.terminal.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.terminal.lock().take()
     }
 }
 

@@ -6,7 +6,7 @@ mod offer;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use grey_agent::{
@@ -19,6 +19,7 @@ use grey_core::{
     Tolerance,
 };
 use offer::{abilities, findings};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::attempt::limits::Limits;
 use crate::attempt::shortage::{Shortages, Waits, attempts_with_descriptors, is_shortage};
@@ -545,8 +546,7 @@ impl Shared {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // No code panics between two changes that belong together, so a poisoned state is whole.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn accept(self: Arc<Shared>, execution: Execution, adopts: bool) {
@@ -576,7 +576,8 @@ impl Shared {
             state.queue.push_back(Queued { execution, pending_control, found });
             if state.idle >= state.queue.len() {
                 drop(state);
-                return self.queued.notify_one();
+                self.queued.notify_one();
+                return;
             }
             let needs_thread = state.threads < self.options.max_running;
             state.threads = state.threads.saturating_add(usize::from(needs_thread));
@@ -627,19 +628,15 @@ impl Shared {
         while !is_over(&state) && !is_late {
             state.idle = state.idle.saturating_add(1);
             if state.threads == 1 && rests {
-                state = self.queued.wait(state).unwrap_or_else(PoisonError::into_inner);
+                self.queued.wait(&mut state);
             } else if state.threads == 1 {
-                let waited =
-                    self.queued.wait_timeout(state, REST_AFTER).unwrap_or_else(PoisonError::into_inner);
-                state = waited.0;
-                rests = waited.1.timed_out();
+                rests = self.queued.wait_for(&mut state, REST_AFTER).timed_out();
                 if rests {
                     self.confiner().into_iter().for_each(Confiner::rest);
                 }
             } else {
-                let waited = self.queued.wait_timeout(state, IDLE).unwrap_or_else(PoisonError::into_inner);
-                state = waited.0;
-                is_late = waited.1.timed_out() && state.threads > 1;
+                let waited = self.queued.wait_for(&mut state, IDLE);
+                is_late = waited.timed_out() && state.threads > 1;
             }
             state.idle = state.idle.saturating_sub(1);
         }

@@ -5,11 +5,12 @@ use std::fs::{DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use grey_files::stamp_of_layer;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{Layers, unpack_archive};
@@ -82,7 +83,7 @@ pub struct TreeCache {
 
 fn locked(state: &Mutex<State>) -> MutexGuard<'_, State> {
     // No code panics between two changes that belong together.
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock()
 }
 
 /// Removes a directory, also one with a layer that has lost the permission to write.

@@ -1,13 +1,14 @@
 //! The output streams of a worker's attempts, as the worker serves them to the leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use grey_agent::{Executor, OutputStream, Tail};
 use grey_core::{AttemptId, Epoch, TaskId};
 use grey_node::attempts::StreamId;
 use grey_wire::{StreamPiece, StreamRequest};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The most streams that stay open. They serve readers that read piece by piece, also after the attempt was reported.
 const OPEN: usize = 256;
@@ -33,7 +34,7 @@ impl LocalLogs {
     }
 
     fn locked(&self) -> MutexGuard<'_, BTreeMap<StreamId, (Arc<dyn Tail>, Instant)>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Closes expired streams until `tails` is dropped.

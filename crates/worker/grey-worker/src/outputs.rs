@@ -15,8 +15,8 @@ use grey_node::attempts::room_wait::{RoomWait, could_hold, waits_after, waits_fo
 use grey_node::blobs::{Blobs, BlobsError, Sender};
 use grey_proof::Digest;
 
-use super::contact::Contact;
 use super::progress::Progress;
+use crate::connection::contact::Contact;
 
 /// The timeout for storing an attempt's outputs on the servers, and the delay before a retry.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(120);

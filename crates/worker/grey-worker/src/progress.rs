@@ -1,13 +1,14 @@
 //! The progress of an attempt's checkpoints and outputs on their way to the cluster.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_core::{AttemptResult, Note, NoteKind};
 use grey_node::attempts::room_wait::is_waiting_for_room;
 use grey_node::blobs::Blobs;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The tasks that store an attempt's files write this, and the worker's thread acts on it.
 #[derive(Clone, Default)]
@@ -32,7 +33,7 @@ pub(crate) struct Facts {
 
 impl Progress {
     pub(crate) fn facts(&self) -> MutexGuard<'_, Facts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Notes that nothing waits to be stored.

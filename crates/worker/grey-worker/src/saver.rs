@@ -18,9 +18,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::contact::Contact;
 use super::outputs::{copy_state, spread};
 use super::progress::{Progress, dropped_checkpoint};
+use crate::connection::contact::Contact;
 
 /// The interval between searches for a complete state, and between repetitions of a message to the leader.
 const INTERVAL: Duration = Duration::from_secs(1);

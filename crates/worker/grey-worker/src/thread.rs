@@ -31,7 +31,6 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot, watch};
 
 use self::storing::{Resumable, Storing};
-use super::contact::Contact;
 use super::devices::cdi;
 use super::devices::gpus::Gpus;
 use super::disk_pause::DiskPause;
@@ -39,6 +38,7 @@ use super::inputs::{Inputs, MAX_BUCKET_WAIT};
 use super::local_server::LocalServer;
 use super::outbox::Outbox;
 use super::{own_binary, xargs};
+use crate::connection::contact::Contact;
 use crate::date::attempt_date_ms;
 
 /// How many messages are handled before the agent's outputs are executed.

@@ -235,10 +235,7 @@ fn read(
         Source::File if !arguments.file.exists() => no_file(error, arguments),
         _ => error,
     })?;
-    let cache = arguments
-        .cache
-        .as_deref()
-        .map(|cache| if cache == "on" && prepared.strict_cache { "strict" } else { cache });
+    let cache = arguments.cache.as_deref();
     let is_changed = |task: &&mut grey_api::TaskRequest| match task.cache.as_deref() {
         None => true,
         Some(own) => cache == Some("refresh") && own != "off",

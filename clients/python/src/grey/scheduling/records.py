@@ -214,15 +214,12 @@ class EndedTaskReader:
             LOGGER.warning("`%s`, task %s: %s", function.name, self.task, self._message.replace("`--out` or ", ""))
 
     def warn_of_cache(self, state: State, function: Function, body: bytes | Value) -> None:
-        """Say once for each function that the cache has not kept its result, or cannot vouch for it."""
+        """Say once for each function that the cache has not kept its result, or that it names another file."""
         if not (result := self._entry.get("result")):
             return
-        is_unwatched_hit = result.get("cached_from") and result.get("undeclared_reads") is None
         notes = {}
         if reason := result.get("not_cached"):
             notes["not cached"] = f"is not cached: {reason}"
-        if is_unwatched_hit and function.options.caches_if_safe:
-            notes["unwatched"] = 'is from a run whose reads were not watched; cache="strict" runs the call again'
         if isinstance(body, bytes) and (found := re.search(LINE.encode(), body)):
             place = found[1].decode(errors="replace")
             notes["place"] = f"names `{place}` instead of your file; add `import inspect` to the function to avoid that"

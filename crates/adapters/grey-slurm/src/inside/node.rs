@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use grey_sbatch::{Gpus, Shape};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 
 use super::allocation::{Allocation, StepSize};
@@ -83,20 +84,21 @@ impl Node {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Waits until `ready` has a value. Fails if the job stops first, or if the patience runs out.
     fn wait_for<T>(&self, patience: Duration, mut ready: impl FnMut(&mut State) -> Option<T>) -> Result<T> {
-        let (mut state, begun) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let begun = Instant::now();
         while !state.is_stopping {
-            state = match (ready(&mut state), patience.checked_sub(begun.elapsed())) {
-                (Some(value), _) => return Ok(value),
-                (None, None) => return refuse("Unable to create step: Requested nodes are busy"),
-                (None, Some(rest)) => {
-                    self.changed.wait_timeout(state, rest).unwrap_or_else(PoisonError::into_inner).0
-                }
+            if let Some(value) = ready(&mut state) {
+                return Ok(value);
+            }
+            let Some(rest) = patience.checked_sub(begun.elapsed()) else {
+                return refuse("Unable to create step: Requested nodes are busy");
             };
+            self.changed.wait_for(&mut state, rest);
         }
         refuse("the job is ending")
     }

@@ -6,9 +6,9 @@ use std::os::unix::fs::FileTypeExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process_group, test_kill_process_group};
 
 use super::channel::{Channel, Message};
@@ -122,7 +122,7 @@ pub(super) fn attend(
     ended: impl FnOnce(),
 ) {
     let outgoing = Mutex::new(outgoing);
-    let send = |message| outgoing.lock().unwrap_or_else(PoisonError::into_inner).send(&message).is_ok();
+    let send = |message| outgoing.lock().send(&message).is_ok();
     let (mut stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     // This reads on after the task has ended. Unread input would reset the connection, and lose the last output.
     std::thread::spawn(move || {

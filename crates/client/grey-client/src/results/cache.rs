@@ -43,16 +43,8 @@ pub fn hits(job: &JobStatus) -> Option<String> {
 /// Notes the hits of an ended job. Says, also with `--quiet`, which of its results the next run cannot take.
 pub async fn report_cache(client: &Client, job: &JobStatus, reporter: &dyn Reporter) {
     hits(job).inspect(|hits| reporter.note(hits));
-    // Servers that lack this request watch no task.
+    // The job has its results, so a failure here only costs a note.
     let Ok(found) = client.call(calls::get_job_cache(&job.id)).await else { return };
-    if let Some(task) = &found.unwatched_hit {
-        reporter.notify(
-            NoticeKind::ResultOutdated,
-            &format!(
-                "Grey did not watch what some hits read, such as {task}; `cache = \"strict\"` runs them again"
-            ),
-        );
-    }
     for (task, reason) in &found.reasons {
         reporter.notify(NoticeKind::NotCached, &format!("{task}: not cached: {}", harmless(reason)));
     }

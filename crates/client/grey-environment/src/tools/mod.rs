@@ -7,9 +7,10 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use grey_image_manifest::layer::PREFIX_BYTES;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 use crate::error::EnvironmentError;
@@ -153,7 +154,7 @@ impl BuildTask {
 
     /// The warnings that the tools have printed.
     pub fn warnings(&self) -> Vec<String> {
-        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.warnings.lock().clone()
     }
 
     /// The directories in which programs are searched.
@@ -250,7 +251,7 @@ impl BuildTask {
             if let Some(warning) =
                 ["warning:", "WARN "].iter().find_map(|start| text.trim().strip_prefix(start))
             {
-                let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut warnings = self.warnings.lock();
                 let warning: String = warning.trim().chars().take(500).collect();
                 if warnings.len() < MAX_WARNINGS && !warnings.contains(&warning) {
                     warnings.push(warning);

@@ -142,10 +142,6 @@ impl FlaggedTask {
         if let Some(defaults) = &self.defaults {
             keys = defaults.apply(keys);
             keys.entry("keep_on_cancel").or_insert(true.into());
-            keys.get_mut("cache")
-                .filter(|cache| **cache == "on")
-                .into_iter()
-                .for_each(|cache| *cache = "strict".into());
         }
         keys.remove("project");
         let environment =

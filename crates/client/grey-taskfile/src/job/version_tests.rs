@@ -29,7 +29,7 @@ fn version_2_is_version_1_with_keys() {
     let keys = ", placeholders: everywhere, index: false, allow_empty: true, keep_going: true";
     assert_eq!(
         job("version: 2\ncache: true", ""),
-        job("version: 1\ncache: strict\nresults_by_stage: true\ndefaults: {keep_on_cancel: true}", keys)
+        job("version: 1\ncache: true\nresults_by_stage: true\ndefaults: {keep_on_cancel: true}", keys)
     );
     let (request, results_by_stage) = job("version: 1", "");
     let task = &request.tasks[1];

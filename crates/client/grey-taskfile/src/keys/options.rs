@@ -273,8 +273,7 @@ pub static OPTIONS: &[Field] = &[
         "cache",
         "Reuse an earlier result instead of running, if the command and everything that it read are unchanged. \
          `always` compares only the inputs that you send, and also caches a task with secrets, mounts or a \
-         network. `strict` ignores results of Grey 0.3.0, which did not watch reads. `refresh` runs the task, and \
-         replaces the earlier result.",
+         network. `refresh` runs the task, and replaces the earlier result.",
         CACHE,
     )
     .flag(flag("cache", "always", RESULTS)),

@@ -74,11 +74,7 @@ pub static JOB: Table = Table {
             "Secret of the tenant that signs this request; by default, `WEBHOOK_SECRET` if the tenant has it.",
             Shape::Text(&SECRET),
         ),
-        field(
-            "cache",
-            "The setting of `cache` for all tasks that have none. In version 2, `true` means `strict`.",
-            options::CACHE,
-        ),
+        field("cache", "The setting of `cache` for all tasks that have none.", options::CACHE),
         field(
             "results_by_stage",
             "Whether `--results` writes a directory for each stage, and not for each task. The default in version 2.",

@@ -1,8 +1,8 @@
 //! Dependencies between the tasks of a job, case by case.
 
 use grey_core::{
-    AttemptId, BlobReference, Broken, Cancel, Command, Effect, Entry, Epoch, FlowSubmission, HistoryRecord,
-    Items, JobId, Outcome, Rejection, Source, StageInput, StageSubmission, State, Target, TaskId, TaskRange,
+    BlobReference, Broken, Cancel, Command, Effect, Entry, Epoch, FlowSubmission, HistoryRecord, Items,
+    JobId, Outcome, Rejection, Source, StageInput, StageSubmission, State, Target, TaskId, TaskRange,
     WorkerId, limits, plan,
 };
 use grey_proof::Digest;

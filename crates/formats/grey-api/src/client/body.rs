@@ -2,7 +2,6 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -10,6 +9,7 @@ use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::Response;
 use hyper::body::{Frame, SizeHint};
+use parking_lot::Mutex;
 
 use super::ClientError;
 
@@ -71,12 +71,12 @@ impl hyper::body::Body for Body {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, ClientError>>> {
         let Body { frames, address, .. } = self.get_mut();
-        Pin::new(frames.get_mut().unwrap_or_else(PoisonError::into_inner))
+        Pin::new(frames.get_mut())
             .poll_frame(context)
             .map_err(|error| ClientError::Broken { address: address.clone(), reason: error.to_string() })
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.frames.lock().unwrap_or_else(PoisonError::into_inner).size_hint()
+        self.frames.lock().size_hint()
     }
 }

@@ -23,8 +23,8 @@ use std::fs::File;
 use std::io::Seek;
 use std::path::PathBuf;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -37,6 +37,7 @@ use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Response, StatusCode, header};
 use in_process::{InProcess, InProcessApi};
 use network::Network;
+use parking_lot::Mutex;
 use request_body::{FileBody, PiecesBody};
 use retry::{Attempts, Retries, RetryOptions, with_doubt};
 use slow_response::{Observer, SlowResponse, has_recovered, quiet, was_held};
@@ -206,8 +207,7 @@ impl Client {
     /// several tenants. `None` keeps the present choice.
     pub fn act_for(&self, tenant: Option<&str>) {
         if let Some(tenant) = tenant {
-            *self.tenant.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(crate::form::percent_encoded(tenant));
+            *self.tenant.lock() = Some(crate::form::percent_encoded(tenant));
         }
     }
 
@@ -353,7 +353,7 @@ impl Client {
         if let Some(token) = self.token.current() {
             head = head.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
-        if let Some(tenant) = &*self.tenant.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(tenant) = &*self.tenant.lock() {
             head = head.header(token::TENANT_HEADER, tenant);
         }
         for (name, value) in &request.headers {

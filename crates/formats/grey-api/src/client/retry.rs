@@ -2,10 +2,10 @@
 //! one request, and the pauses of commands that go on beyond that deadline.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_io::backoff::Backoff;
+use parking_lot::Mutex;
 
 use super::ClientError;
 use crate::call::Repeat;
@@ -145,7 +145,7 @@ impl Retries {
     ) -> Option<Duration> {
         let options = self.options?;
         let asked = worth(error, repeat)?;
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let wait = asked + part(&mut state.random, attempts.ceilings.next_wait());
         if attempts.begun.elapsed() + wait > options.deadline {
             return None;
@@ -158,7 +158,7 @@ impl Retries {
 
     /// The time between the first and the last failure of the request.
     pub(crate) fn outage(&self) -> Duration {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         state.failed_at.zip(state.first_failed_at).map_or(Duration::ZERO, |(last, first)| last - first)
     }
 
@@ -169,37 +169,37 @@ impl Retries {
 
     /// Notes that a request is sent again on a new connection. A long poll then begins its wait again.
     pub(crate) fn note_reconnection(&self) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).failed_at = Some(Instant::now());
+        self.state.lock().failed_at = Some(Instant::now());
     }
 
     /// The time since the last failure that was retried.
     pub(crate) fn since_failure(&self) -> Option<Duration> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).failed_at.map(|at| at.elapsed())
+        self.state.lock().failed_at.map(|at| at.elapsed())
     }
 
     /// Forgets the error of the previous request.
     pub(crate) fn forget_said(&self) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         (state.said, state.first_failed_at) = (None, None);
     }
 
     /// The error of the last attempt, if a retry follows.
     pub(crate) fn said(&self) -> Option<String> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).said.clone()
+        self.state.lock().said.clone()
     }
 
     /// Records a success, its duration, and the pressure level that the node reported.
     pub(crate) fn succeeded(&self, took: Duration, level: Option<&str>) {
         let Some(options) = self.options else { return };
         let most = options.tokens.saturating_mul(RETRY_MILLI);
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.left_milli = state.left_milli.saturating_add(RETURNED_MILLI).min(most);
         state.slow_until = pause(took, level).map(|pause| Instant::now() + pause);
     }
 
     /// The wait before the next write, because the node reported pressure.
     pub(crate) fn pause(&self) -> Duration {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         state.slow_until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()))
     }
 }

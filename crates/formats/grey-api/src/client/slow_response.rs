@@ -113,7 +113,7 @@ pub(crate) fn has_recovered(path: &str, outage: Duration, since: Duration) -> bo
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::*;
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     #[test]
     fn long_poll_is_held_for_its_own_wait_only() {
@@ -138,8 +138,7 @@ mod tests {
     fn listening() -> (Observer, Heard) {
         let heard: Heard = Arc::default();
         let keeps = heard.clone();
-        let tell =
-            move |delay: Option<&SlowResponse>| keeps.lock().unwrap().push(delay.map(|delay| delay.waited));
+        let tell = move |delay: Option<&SlowResponse>| keeps.lock().push(delay.map(|delay| delay.waited));
         (Observer::new(tell), heard)
     }
 
@@ -151,7 +150,7 @@ mod tests {
     async fn timely_response_sends_no_slow_notice() {
         let (observer, heard) = listening();
         assert_eq!(observer.watch(QUIET, delay, async { 7 }).await, 7);
-        assert!(heard.lock().unwrap().is_empty());
+        assert!(heard.lock().is_empty());
     }
 
     #[tokio::test]
@@ -164,14 +163,14 @@ mod tests {
             let mut waiting = Box::pin(observer.watch(quiet, delay, answer));
             tokio::select! {
                 _ = &mut waiting => panic!("nobody answered"),
-                () = async { while told.lock().unwrap().is_empty() { tokio::task::yield_now().await; } } => {}
+                () = async { while told.lock().is_empty() { tokio::task::yield_now().await; } } => {}
             }
             if !gives_up {
                 answers.send(()).unwrap();
                 waiting.as_mut().await.unwrap();
             }
             drop(waiting);
-            let heard = heard.lock().unwrap();
+            let heard = heard.lock();
             assert!(heard.first().unwrap().is_some_and(|waited| waited >= quiet), "{heard:?}");
             assert_eq!((heard.last(), heard.iter().flatten().count()), (Some(&None), heard.len() - 1));
         }

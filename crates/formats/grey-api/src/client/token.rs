@@ -1,7 +1,8 @@
 //! The token of a client, and its successor when the cluster refuses it.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The variable of a task with `api_access` that names a JSON file with `addresses`, `ca` and `token`.
 pub const TASK_CONTEXT: &str = grey_variables::TASK_CONTEXT;
@@ -30,7 +31,7 @@ impl Token {
     }
 
     pub(crate) fn current(&self) -> Option<String> {
-        let successor = self.successor.lock().unwrap_or_else(PoisonError::into_inner);
+        let successor = self.successor.lock();
         successor.clone().or_else(|| self.first.clone())
     }
 
@@ -39,7 +40,7 @@ impl Token {
     pub(crate) fn renew(&self) -> bool {
         let read = self.source.as_ref().and_then(|source| source());
         let Some(read) = read.filter(|read| Some(read) != self.first.as_ref()) else { return false };
-        *self.successor.lock().unwrap_or_else(PoisonError::into_inner) = Some(read);
+        *self.successor.lock() = Some(read);
         true
     }
 }

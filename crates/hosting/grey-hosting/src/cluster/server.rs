@@ -338,8 +338,8 @@ async fn serve(
         })),
     };
     let (node, _metrics) = start_node(threads, options, Vec::new()).await?;
-    spawn_task("watch-bucket", node.blobs.clone().watch_bucket());
-    spawn_task("copy", copy(node.blobs.clone(), orders.copies));
+    spawn_task("watch-bucket", node.stored.blobs.clone().watch_bucket());
+    spawn_task("copy", copy(node.stored.blobs.clone(), orders.copies));
     let node_plane = node_plane(&node, &credentials, &link, issuing.clone(), remote_logs);
     let client_plane = grey_http::for_cluster(node.clone(), grey_http::Forwarder::new(client_trust));
     start_renewal(&node, credentials, joining, link.clone());
@@ -375,11 +375,11 @@ async fn serve(
     };
     // An interrupted founding would leave the new cluster below the newest feature level.
     if let Some(founding) = founding
-        && node.leads()
+        && node.live.leads()
     {
         drop(tokio::time::timeout(SHUTDOWN_GRACE, founding).await);
     }
-    record_last_refusals(&node.refusals, &node.control).await;
+    record_last_refusals(&node.monitoring.refusals, &node.live.control).await;
     hand_over(&node).await;
     stop.send_replace(true);
     drop(tokio::time::timeout(SHUTDOWN_GRACE, listens).await);
@@ -387,7 +387,7 @@ async fn serve(
         task.abort();
         drop(task.await);
     }
-    if let Some(traces) = &node.traces {
+    if let Some(traces) = &node.monitoring.traces {
         traces.flush().await;
     }
     ended
@@ -418,19 +418,19 @@ fn node_plane(
     issuing: Arc<Issuing>,
     remote_logs: Arc<RemoteLogs>,
 ) -> axum::Router {
-    let (cluster, control) = (credentials.cluster(), &node.control.sender);
+    let (cluster, control) = (credentials.cluster(), &node.live.control.sender);
     let admission = Admission::new(
         cluster,
         control.clone(),
-        node.membership.clone(),
-        node.role.clone(),
+        node.live.membership.clone(),
+        node.live.role.clone(),
         issuing.clone(),
-        node.refusals.clone(),
+        node.monitoring.refusals.clone(),
         credentials.class(),
     );
     let gate = Gate {
-        membership: node.membership.clone(),
-        role: node.role.clone(),
+        membership: node.live.membership.clone(),
+        role: node.live.role.clone(),
         known: credentials.servers(),
         rights: Arc::new(Rights::new(node, link.servers(), remote_logs.clone())),
         buffers: Arc::default(),
@@ -440,21 +440,21 @@ fn node_plane(
         remote_logs,
         snapshots: node.snapshots.source.for_servers(),
         control: control.clone(),
-        membership: node.membership.clone(),
-        role: node.role.clone(),
-        blobs: node.blobs.clone(),
-        gatherer: node.gatherer(),
+        membership: node.live.membership.clone(),
+        role: node.live.role.clone(),
+        blobs: node.stored.blobs.clone(),
+        gatherer: node.stored.gatherer(),
         admission: Arc::new(admission),
         issuing,
         cosigner: Cosigner {
-            signing: node.signing.clone(),
-            tree: node.prover.tree.clone(),
-            kept: node.control.kept.clone(),
+            signing: node.keys.signing.clone(),
+            tree: node.keys.prover.tree.clone(),
+            kept: node.live.control.kept.clone(),
         },
         vault: node.vault(),
-        health: node.health.clone(),
+        health: node.monitoring.health.clone(),
         worker_addresses: WorkerAddresses::default(),
-        worker_versions: node.worker_versions.clone(),
+        worker_versions: node.workers.worker_versions.clone(),
         standings: Semaphore::new(MAX_STANDING_REQUESTS),
         servers: link.servers(),
         gate: Arc::new(gate),
@@ -464,12 +464,12 @@ fn node_plane(
 }
 
 fn start_renewal(node: &Arc<Node>, credentials: NodeCredentials, joining: Joining, link: ClusterLink) {
-    let call = follow_renewal_calls(node.membership.clone(), joining.key.verifying_key().id());
+    let call = follow_renewal_calls(node.live.membership.clone(), joining.key.verifying_key().id());
     // The task holds the node weakly: the server's threads end only after the last strong reference is dropped.
     let node = Arc::downgrade(node);
     let on_renewal = Box::new(move |credentials: &NodeCredentials| {
         if let Some(node) = node.upgrade() {
-            node.signing.renewed(credentials.certified());
+            node.keys.signing.renewed(credentials.certified());
         }
     });
     spawn_task("renew", Renewal::new(credentials, joining, link, on_renewal).run(call, None));
@@ -546,7 +546,7 @@ fn start_history_users(
 ) -> Vec<JoinHandle<()>> {
     let (control, places) = (&threads.control, &link.places);
     let mut tasks = vec![
-        spawn_task("fill", Backfiller::new(threads, link.servers(), places.clone(), node.server).run()),
+        spawn_task("fill", Backfiller::new(threads, link.servers(), places.clone(), node.live.server).run()),
         spawn_task(
             "catch-up",
             catch_up(wanted_snapshots, disk, link.servers(), places.clone(), control.clone()),

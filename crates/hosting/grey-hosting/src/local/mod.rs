@@ -30,9 +30,10 @@ use grey_node::format::{check_format, check_local_directory};
 use grey_node::traces::SpanSource;
 use grey_replica::ServerOptions;
 use grey_server::intake::admission_options;
-use grey_server::leader::raise::{Obstacle, is_served};
 use grey_server::messages::{Message, ProposalOutcome};
 use grey_server::node::{LocalParts, Node, NodeKind, NodeOptions};
+use grey_server::raise_obstacle::Obstacle;
+use grey_server::raise_obstacle::is_served;
 use grey_server::threads::refusal_recorder::record_last_refusals;
 use grey_server::threads::{
     ServerThreads, ServerThreadsOptions, ask, end, own_version, raise, start_server_threads,
@@ -226,8 +227,8 @@ async fn serve(
     let (ask_for_loopback, requests) = mpsc::channel(1);
     let Started { node, metrics, sandbox } =
         start(options, offer, identity, disk, threads, ask_for_loopback).await?;
-    if !is_served(&node.membership()) {
-        node.raise_obstacle.set(copied.err());
+    if !is_served(&node.live.membership()) {
+        node.monitoring.raise_obstacle.set(copied.err());
     }
     let stopping = Arc::new(Notify::new());
     let mut servers = tokio::task::JoinSet::new();
@@ -254,12 +255,12 @@ async fn serve(
     let metrics_at = metrics.as_ref().map(|listener| listener.address);
     on_ready(&Ready { socket: socket.clone(), address, metrics: metrics_at, token, cluster, sandbox });
     wait_for_end(&node, &threads.ended, options.idle_exit).await?;
-    record_last_refusals(&node.refusals, &node.control).await;
+    record_last_refusals(&node.monitoring.refusals, &node.live.control).await;
     stopping.notify_waiters();
     // Streams that never end by themselves are cut after the grace period.
     drop(tokio::time::timeout(SHUTDOWN_GRACE, async { while servers.join_next().await.is_some() {} }).await);
     drop(std::fs::remove_file(&socket));
-    if let Some(traces) = &node.traces {
+    if let Some(traces) = &node.monitoring.traces {
         traces.flush().await;
     }
     Ok(())
@@ -333,24 +334,24 @@ async fn start(
         cdi_dirs: &options.cdi_dirs,
         trees_bytes: None,
         disk,
-        blobs: node.blobs.clone(),
-        items: node.items.clone(),
-        traces: node.traces.clone(),
-        troubles: node.troubles.clone(),
+        blobs: node.stored.blobs.clone(),
+        items: node.stored.items.clone(),
+        traces: node.monitoring.traces.clone(),
+        troubles: node.monitoring.troubles.clone(),
         ended: threads.ended.clone(),
         kind: WorkerKind::Local(Arc::new(OwnServer::new(&node, signer.node))),
     };
     let messages = threads.worker.1.take().ok_or(NodeError::ThreadEnded("worker"))?;
     threads.handles.worker = Some(start_worker(worker_options, executors, messages)?);
     // The worker cannot register at a level that is only replayed.
-    if !is_served(&node.membership()) {
+    if !is_served(&node.live.membership()) {
         return Ok(Started { node, metrics, sandbox });
     }
     // Until the worker registers, answers would show no worker, or the labels and devices of the previous start.
     match tokio::time::timeout(REGISTRATION_TIMEOUT, registered_worker(threads, incarnation)).await {
         Ok(worker) => {
             let worker = worker?;
-            if let Some(copy) = &node.local_worker {
+            if let Some(copy) = &node.workers.local_worker {
                 copy.get_or_init(|| Box::new(worker));
             }
         }

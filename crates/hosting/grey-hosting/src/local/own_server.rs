@@ -27,8 +27,8 @@ pub(super) struct OwnServer {
 impl OwnServer {
     pub(super) fn new(node: &Node, worker: Digest) -> OwnServer {
         OwnServer {
-            control: node.control.sender.clone(),
-            gatherer: node.gatherer(),
+            control: node.live.control.sender.clone(),
+            gatherer: node.stored.gatherer(),
             vault: node.vault(),
             worker,
         }

@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use grey_blob::BlobStore;
 use grey_core::{BlobReference, limits};
 use grey_proof::Digest;
 use grey_request::{ListedItem, MAX_ITEM_LINE_BYTES, parse_item};
+use parking_lot::Mutex;
 
 use crate::blobs::item_lists::{WalkError, walk};
 use crate::error::GatherError;
@@ -60,7 +61,7 @@ impl ItemLists {
     }
 
     fn kept(&self, digest: &Digest) -> Option<Arc<List>> {
-        let mut lists = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lists = self.0.lock();
         let position = lists.iter().position(|(other, _)| other == digest)?;
         // The most recently used list is evicted last.
         let entry = lists.remove(position)?;
@@ -70,7 +71,7 @@ impl ItemLists {
     }
 
     fn keep(&self, digest: Digest, list: Arc<List>) {
-        let mut lists = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lists = self.0.lock();
         lists.retain(|(other, _)| *other != digest);
         lists.push_front((digest, list));
         lists.truncate(LISTS_KEPT);

@@ -3,8 +3,9 @@
 use core::fmt::Display;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::blobs::BlobsError;
 
@@ -41,7 +42,7 @@ pub fn take_lack_of_room() -> bool {
 
 /// Whether a write of this process waits for disk space now.
 pub fn is_waiting_for_room() -> bool {
-    let last = *LAST_WAIT.lock().unwrap_or_else(PoisonError::into_inner);
+    let last = *LAST_WAIT.lock();
     last.is_some_and(|at| at.elapsed() < MAX_ROOM_RETRY_INTERVAL + ROOM_RETRY_INTERVAL)
 }
 
@@ -49,7 +50,7 @@ pub fn is_waiting_for_room() -> bool {
 pub fn waits_for_room(error: &dyn Display) {
     static SAID: Mutex<Option<Instant>> = Mutex::new(None);
     LACKS_ROOM.store(true, Ordering::Relaxed);
-    *LAST_WAIT.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    *LAST_WAIT.lock() = Some(Instant::now());
     if is_time_to_say(&SAID) {
         tracing::warn!(%error, "the disk is full; results or inputs of tasks wait for space");
     }
@@ -71,7 +72,7 @@ pub fn waits_after(error: &BlobsError) -> bool {
 }
 
 fn is_time_to_say(said: &Mutex<Option<Instant>>) -> bool {
-    let mut said = said.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut said = said.lock();
     let is_time = said.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL);
     if is_time {
         *said = Some(Instant::now());

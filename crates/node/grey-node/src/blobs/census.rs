@@ -2,13 +2,13 @@
 //! Server removal, health conditions and the result cache read them.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use std::time::{Duration, Instant};
 
 use grey_core::JobId;
 use grey_proof::Digest;
 use grey_wire::{BlobScan, CheckFiles};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::clock::wall_ms;
 
@@ -55,7 +55,7 @@ pub struct Census(Mutex<Findings>);
 
 impl Census {
     pub fn findings(&self) -> MutexGuard<'_, Findings> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn scan(&self) -> BlobScan {

@@ -518,9 +518,11 @@ mod tests {
     use super::*;
     use crate::node_client::{answering, canned_response};
 
-    /// A piece of content as a server sends it: the second field of the message.
-    fn piece(content: &[u8]) -> Vec<u8> {
-        [&[0x12, u8::try_from(content.len()).unwrap()], content].concat()
+    /// A whole blob as a server sends it.
+    fn piece(content: &'static [u8]) -> Vec<u8> {
+        let size_bytes = Some(content.len() as u64);
+        let piece = grey_wire::BlobPiece { data: content.into(), size_bytes, ..Default::default() };
+        prost::Message::encode_to_vec(&piece)
     }
 
     fn among(directory: &std::path::Path) -> Blobs {

@@ -2,12 +2,13 @@
 //! arrives. The others fetch it afterwards, so that a server that is left alone has it too.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use grey_blob::{BlobError, Growing};
 use grey_core::{BlobReference, TaskId, limits};
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::{Receiver, channel};
 
 use super::cluster_blobs::{Blobs, BlobsError};
@@ -36,7 +37,7 @@ pub(super) struct Unfinished(Mutex<VecDeque<(Subject, SharedUpload)>>);
 
 impl Unfinished {
     fn all(&self) -> MutexGuard<'_, VecDeque<(Subject, SharedUpload)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn keep(&self, subject: Subject, upload: SharedUpload) {

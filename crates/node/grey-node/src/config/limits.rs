@@ -3,7 +3,6 @@
 use grey_core::{SandboxLevel, TaskLimits, limits};
 use grey_document::{Section, words};
 use grey_io::units::size_bytes;
-use grey_machine::resources::Allotment;
 
 /// The settings that decide which part of its machine a worker offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

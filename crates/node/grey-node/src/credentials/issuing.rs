@@ -5,7 +5,7 @@
 //! that this server does not have, the server issues nothing and fetches that key.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -13,6 +13,7 @@ use grey_api::IssuingKeyStatus;
 use grey_core::AuthorityRow;
 use grey_proof::{Certificate, Digest, Envelope, SigningKey, VerifyingKey};
 use grey_trust::{Authority, CertifiedIssuer, needs_rekey, p256_request};
+use parking_lot::{MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{Mutex, watch};
 use zeroize::Zeroizing;
 
@@ -76,7 +77,7 @@ pub struct Issuing {
     changed: watch::Sender<()>,
     /// Held while a key is written to its file and then to `held`, so that both agree. Proofs, which only read `held`,
     /// do not wait for the disk.
-    files: std::sync::Mutex<()>,
+    files: parking_lot::Mutex<()>,
     servers: Arc<Servers>,
     /// Held from before the next key is sent to other servers until its result is known. Two keys would overwrite each
     /// other on those servers.
@@ -115,22 +116,22 @@ impl Issuing {
             membership,
             held: RwLock::new(Held { key, next, asked: None }),
             changed: watch::channel(()).0,
-            files: std::sync::Mutex::default(),
+            files: parking_lot::Mutex::default(),
             servers: Arc::new(servers),
             following: Mutex::new(()),
         })
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Held> {
-        self.held.read().unwrap_or_else(PoisonError::into_inner)
+        self.held.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Held> {
-        self.held.write().unwrap_or_else(PoisonError::into_inner)
+        self.held.write()
     }
 
     fn writing(&self) -> MutexGuard<'_, ()> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock()
     }
 
     /// Runs an operation that waits for the disk on a blocking thread.

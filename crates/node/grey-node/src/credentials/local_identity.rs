@@ -1,12 +1,13 @@
 //! Keys and certificates of a local node, in files that only their owner reads.
 
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use grey_core::{Signer, Tier};
 use grey_proof::{
     Certificate, Digest, Envelope, Role, RootClass, RootFile, SigningKey, VerifyingKey, derive_seed,
 };
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use crate::error::NodeError;
@@ -49,12 +50,12 @@ pub struct Certified {
 impl Signing {
     /// The current certificates of the server's key.
     pub fn certified(&self) -> Arc<Certified> {
-        self.certified.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.certified.read().clone()
     }
 
     /// Replaces the certificates of the server's key.
     pub fn renewed(&self, certified: Arc<Certified>) {
-        *self.certified.write().unwrap_or_else(PoisonError::into_inner) = certified;
+        *self.certified.write() = certified;
     }
 }
 

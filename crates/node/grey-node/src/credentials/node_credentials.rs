@@ -2,12 +2,13 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
 use grey_core::NodeRole;
 use grey_proof::{Digest, Envelope, RootClass, RootFile, SigningKey, derive_seed};
 use grey_trust::join::Accept;
 use grey_trust::{Authority, IdentityHandle, TlsIdentity, class_of_root, pem, root_of_chain};
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use super::issuing::certificate_id;

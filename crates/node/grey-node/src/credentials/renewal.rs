@@ -1,12 +1,13 @@
 //! Renews a node's certificate through the leader: after half of its lifetime, and when the issuing key or the trust
 //! policy changes.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_proof::Digest;
 use grey_trust::join::{Accept, Reject, RejectCode};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::node_credentials::NodeCredentials;
@@ -186,7 +187,7 @@ impl Renewal {
             renewed.map(|()| keep(credentials))
         });
         let taken = taken.await?;
-        let credentials = self.credentials.lock().unwrap_or_else(PoisonError::into_inner);
+        let credentials = self.credentials.lock();
         let shown = taken.and_then(|is_kept| {
             self.is_kept = is_kept;
             Ok(self.link.identity.replace(&credentials.tls)?)
@@ -210,7 +211,7 @@ async fn on_disk<Kept: Send + 'static, T: Send + 'static>(
     act: impl FnOnce(&mut Kept) -> T + Send + 'static,
 ) -> Option<T> {
     let credentials = credentials.clone();
-    let acting = spawn_blocking(move || act(&mut credentials.lock().unwrap_or_else(PoisonError::into_inner)));
+    let acting = spawn_blocking(move || act(&mut credentials.lock()));
     acting.await.ok()
 }
 
@@ -245,6 +246,6 @@ mod tests {
             written.recv_timeout(Duration::from_secs(30)).is_ok()
         });
         let (kept, others) = tokio::join!(acting, async { disk.send(()) });
-        assert_eq!((kept, others.is_ok(), *credentials.lock().unwrap()), (Some(true), true, 1));
+        assert_eq!((kept, others.is_ok(), *credentials.lock()), (Some(true), true, 1));
     }
 }

@@ -4,11 +4,11 @@
 //! people from logging in, and let the certificates of all other nodes expire.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_core::limits;
 use grey_proof::Digest;
+use parking_lot::Mutex;
 
 /// Renewals of one node within `WINDOW`. It needs 2 an hour, and 1 for each start, issuing key and trust policy.
 const MAX_RENEWALS: u64 = 20;
@@ -37,7 +37,7 @@ pub struct RenewalLimit(Mutex<Window>);
 impl RenewalLimit {
     /// Counts a renewal. The node must have proved its key, or a stranger could use up its renewals.
     pub fn count(&self, node: Digest, now: Instant) -> Result<(), TooManyRenewals> {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.0.lock();
         if window.end.is_none_or(|end| now >= end) {
             *window = Window { end: Some(now + WINDOW), renewals: BTreeMap::new() };
         }

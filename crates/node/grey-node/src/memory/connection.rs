@@ -3,12 +3,13 @@
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use grey_core::TenantId;
 use grey_request::memory::Account;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
@@ -42,7 +43,7 @@ impl ConnectionMemory {
 
     /// The peer has shown a valid token. The first such tenant pays from then on.
     pub fn identify(&self, tenant: Option<TenantId>) {
-        let mut peer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peer = self.0.lock();
         if matches!(*peer, Peer::Stranger(_)) {
             *peer = Peer::Client(of_connection(tenant));
         }
@@ -50,7 +51,7 @@ impl ConnectionMemory {
 
     /// A client pays for its largest request, because the buffers grow with that and stay. Its many small ones are free.
     fn has_room(&self, read_bytes: usize, largest_bytes: usize) -> bool {
-        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.0.lock() {
             Peer::Stranger(account) if read_bytes >= FREE_BYTES => account.raise_to(BUFFER_BYTES).is_ok(),
             Peer::Client(account) if largest_bytes >= FREE_BYTES => {
                 account.raise_to(largest_bytes.saturating_mul(2).min(BUFFER_BYTES)).is_ok()
@@ -162,7 +163,7 @@ mod tests {
         let mut stream = MeteredStream::new(tokio::io::repeat(0), ConnectionMemory::new(None));
         stream.retries = MAX_RETRIES;
         stream.read_exact(&mut [0; FREE_BYTES]).await.unwrap();
-        *stream.memory.0.lock().unwrap() = Peer::Client(Budget::new(0).open(0));
+        *stream.memory.0.lock() = Peer::Client(Budget::new(0).open(0));
         assert!(stream.read(&mut [0]).now_or_never().is_none(), "a new shortage closes it at once");
     }
 

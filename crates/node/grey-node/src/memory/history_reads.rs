@@ -2,9 +2,10 @@
 //! paying for them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use grey_api::{ErrorCode, Problem};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::accounts::{carried, current_sender};
@@ -22,7 +23,7 @@ tokio::task_local! {
 }
 
 fn turns_of(sender: u128) -> Arc<Semaphore> {
-    let mut turns = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut turns = TURNS.lock();
     turns.retain(|_, turns| Arc::strong_count(turns) > 1);
     turns.entry(sender).or_insert_with(|| Arc::new(Semaphore::new(MAX_READS))).clone()
 }

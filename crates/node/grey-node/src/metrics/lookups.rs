@@ -1,10 +1,10 @@
 //! The hits and misses of build tools. A hit creates no job, so the state knows nothing of it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use grey_api::CacheLookups;
 use grey_core::TenantId;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 
 use super::exposition::Exposition;
@@ -19,7 +19,7 @@ pub struct Lookups {
 
 impl Lookups {
     pub fn count(&self, tenant: TenantId, is_hit: bool) {
-        let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tenants = self.tenants.lock();
         let own = tenants.entry(tenant).or_default();
         own.since_ms.get_or_insert_with(wall_ms);
         let (of_all, of_tenant) =
@@ -29,7 +29,7 @@ impl Lookups {
     }
 
     pub fn of(&self, tenant: TenantId) -> CacheLookups {
-        self.tenants.lock().unwrap_or_else(PoisonError::into_inner).get(&tenant).copied().unwrap_or_default()
+        self.tenants.lock().get(&tenant).copied().unwrap_or_default()
     }
 
     pub(super) fn expose(&self, exposition: &mut Exposition) {

@@ -1,10 +1,10 @@
 //! The ways of a worker to a server that it cannot reach: through another server, or a proxy in front of them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_proof::Digest;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::membership::ServerPlace;
@@ -47,7 +47,7 @@ impl Detours {
 
     /// The detours to the server with this key, in the order in which to try them.
     pub(super) fn to(&self, key: Digest) -> Vec<Detour> {
-        let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed = self.failed.lock();
         failed.retain(|_, at| at.elapsed() < RETRY_INTERVAL);
         if failed.contains_key(&key) {
             return Vec::new();
@@ -69,15 +69,15 @@ impl Detours {
 
     pub(super) fn succeeded(&self, detour: Option<&Detour>) {
         if let Some(Detour::Proxy(address)) = detour {
-            *self.last_proxy.lock().unwrap_or_else(PoisonError::into_inner) = Some(address.clone());
+            *self.last_proxy.lock() = Some(address.clone());
         }
     }
 
     pub(super) fn last_proxy(&self) -> Option<String> {
-        self.last_proxy.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last_proxy.lock().clone()
     }
 
     pub(super) fn all_failed(&self, key: Digest) {
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(key, Instant::now());
+        self.failed.lock().insert(key, Instant::now());
     }
 }

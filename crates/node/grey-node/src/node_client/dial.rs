@@ -1,7 +1,7 @@
 //! Connections to servers.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::Uri;
@@ -12,6 +12,7 @@ use grey_proof::Digest;
 use grey_trust::tls_key;
 use grey_wire::{MESSAGE_BYTES, NodePlaneClient};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -87,7 +88,7 @@ impl Dialled {
             let taken = taken.clone();
             async move {
                 let Secured { stream, detour, .. } = connecting.await?;
-                *taken.lock().unwrap_or_else(PoisonError::into_inner) = detour;
+                *taken.lock() = detour;
                 Ok::<_, io::Error>(TokioIo::new(stream))
             }
             .boxed()
@@ -105,7 +106,7 @@ impl Dialled {
 
     /// `None` for a direct connection.
     pub fn detour(&self) -> Option<Detour> {
-        self.detour.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.detour.lock().clone()
     }
 
     /// Whether new calls should use this connection.

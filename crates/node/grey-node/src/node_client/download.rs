@@ -166,6 +166,9 @@ impl<'a> Download<'a> {
             RECEIVED.count(&data);
             // The first piece has the length of the blob.
             self.size_bytes = size_bytes.or(self.size_bytes);
+            if self.size_bytes.is_none() {
+                return Err(Fault::Link.because("the answer lacks the length of the blob"));
+            }
             if !data.is_empty() {
                 return Ok(Some(data));
             }
@@ -200,11 +203,11 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// Fetches a blob from `offset` on. Returns the requests and the bytes of each server.
-    async fn fetched(have_ranges: &[bool], size: usize, offset: usize) -> Vec<[usize; 2]> {
+    /// Fetches a blob from 3 servers, from `offset` on. Returns the requests and the bytes of each server.
+    async fn fetched(size: usize, offset: usize) -> Vec<[usize; 2]> {
         let content = Bytes::from(b"a period of 17 b.".repeat(size / 17 + 1)).slice(..size);
-        let counts: Vec<Arc<[AtomicUsize; 2]>> = have_ranges.iter().map(|_| Arc::default()).collect();
-        let server = |(has_ranges, counts): (bool, Arc<[AtomicUsize; 2]>)| {
+        let counts: Vec<Arc<[AtomicUsize; 2]>> = (0..3).map(|_| Arc::default()).collect();
+        let server = |counts: Arc<[AtomicUsize; 2]>| {
             let content = content.clone();
             answering(move |request| {
                 let (content, counts) = (content.clone(), counts.clone());
@@ -214,19 +217,15 @@ mod tests {
                         return canned_response(&[&[]]);
                     }
                     let end = size.min(offset.saturating_add(length) as usize);
-                    let data = if has_ranges { content.slice(offset as usize..end) } else { content };
+                    let data = content.slice(offset as usize..end);
                     counts[0].fetch_add(1, Ordering::Relaxed);
                     counts[1].fetch_add(data.len(), Ordering::Relaxed);
-                    let piece = BlobPiece {
-                        data,
-                        size_bytes: has_ranges.then_some(size as u64),
-                        ..BlobPiece::default()
-                    };
+                    let piece = BlobPiece { data, size_bytes: Some(size as u64), ..BlobPiece::default() };
                     canned_response(&[&piece.encode_to_vec()])
                 }
             })
         };
-        let servers = Servers::of(have_ranges.iter().copied().zip(counts.clone()).map(server));
+        let servers = Servers::of(counts.iter().cloned().map(server));
         let (mut download, mut got) =
             (Download::new(&servers, None, Digest::ZERO, offset as u64), Vec::new());
         while let Some(piece) = download.next().await.unwrap() {
@@ -239,19 +238,26 @@ mod tests {
     #[tokio::test]
     async fn small_blob_takes_one_request_and_a_large_one_comes_from_all_servers_equally() {
         for size in [0, 1, SMALL_BYTES as usize] {
-            assert_eq!(
-                fetched(&[true; 3], size, 0).await.iter().map(|[requests, _]| requests).sum::<usize>(),
-                1
-            );
+            assert_eq!(fetched(size, 0).await.iter().map(|[requests, _]| requests).sum::<usize>(), 1);
         }
-        assert!(fetched(&[true; 3], 6 * MIB, 0).await.iter().all(|[_, bytes]| *bytes == 2 * MIB));
+        assert!(fetched(6 * MIB, 0).await.iter().all(|[_, bytes]| *bytes == 2 * MIB));
         assert_eq!(100_000_000_000_u64.div_ceil(stripe_bytes(100_000_000_000, 3)) % 3, 0);
     }
 
     #[tokio::test]
-    async fn server_that_ignores_the_offset_is_the_last_resort_and_its_start_is_skipped() {
-        assert_eq!(fetched(&[false, true], 3 * MIB, 5).await[1][1], 3 * MIB - 5);
-        assert_eq!(fetched(&[false], 100, 5).await, [[2, 200]]);
-        assert_eq!(fetched(&[false], 100, 0).await, [[1, 100]]);
+    async fn download_continues_at_its_offset() {
+        let sent: usize = fetched(3 * MIB, 5).await.iter().map(|[_, bytes]| bytes).sum();
+        assert_eq!(sent, 3 * MIB - 5);
+    }
+
+    #[tokio::test]
+    async fn answer_without_a_length_fails_the_download() {
+        let piece = BlobPiece { data: "bytes".into(), ..BlobPiece::default() }.encode_to_vec();
+        let server = answering(move |_| {
+            let piece = piece.clone();
+            async move { canned_response(&[&piece]) }
+        });
+        let servers = Servers::by(server);
+        assert!(Download::new(&servers, None, Digest::ZERO, 0).next().await.is_err());
     }
 }

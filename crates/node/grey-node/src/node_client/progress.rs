@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The bytes of blobs and snapshots that this process has exchanged with other nodes, or as a worker with the bucket.
 /// A process is one node.
@@ -30,7 +31,7 @@ pub struct PerBlob<T>(Mutex<BTreeMap<Digest, Weak<T>>>);
 
 impl<T: Default> PerBlob<T> {
     pub fn of(&self, digest: Digest) -> Arc<T> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.get(&digest).and_then(Weak::upgrade).unwrap_or_else(|| {
             all.retain(|_, value| value.strong_count() > 0);
             let value = Arc::default();
@@ -55,7 +56,7 @@ pub struct Progress(Mutex<State>);
 
 impl Progress {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn advance(&self, is_more_due: bool) {

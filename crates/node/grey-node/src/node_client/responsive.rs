@@ -1,11 +1,11 @@
 //! The choice of a server that answers, for requests that any server can handle.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout};
 
 use crate::membership::ServerPlace;
@@ -70,7 +70,7 @@ impl Responsive {
     }
 
     fn records(&self) -> MutexGuard<'_, BTreeMap<u64, Record>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+        self.records.lock()
     }
 
     /// Lets a server come last, although it may answer probes.
@@ -189,13 +189,13 @@ mod tests {
         let places = [1, 2, 3].map(|number| ServerPlace { number, address: String::new(), tls_key });
         let (responsive, probed) = (Responsive::new(0), Mutex::new(Vec::new()));
         let answers = |place: ServerPlace| {
-            probed.lock().unwrap().push(place.number);
+            probed.lock().push(place.number);
             async move { if place.number == 1 { core::future::pending().await } else { place.number == 3 } }
         };
         assert_eq!(responsive.choose(&places, Turn::Home, answers).await, Some(2));
-        assert_eq!(core::mem::take(&mut *probed.lock().unwrap()), [1, 2, 3]);
+        assert_eq!(core::mem::take(&mut *probed.lock()), [1, 2, 3]);
         assert_eq!(responsive.choose(&places, Turn::Home, answers).await, Some(2));
-        assert!(probed.lock().unwrap().iter().all(|number| *number == 3));
+        assert!(probed.lock().iter().all(|number| *number == 3));
         assert_eq!(Responsive::new(0).choose(&places, Turn::Home, |_| async { false }).await, Some(0));
         assert_eq!(responsive.choose(&[], Turn::Home, answers).await, None);
     }

@@ -3,7 +3,6 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use grey_wire::{
     SecretsKeyRequest, SecretsRequest, ServersReply, ServersRequest, Standing, StandingRequest,
     StateHashesRequest, WorkerAddressesRequest, WritePartRequest, decode_digest, encode_stage,
 };
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -139,8 +139,8 @@ impl Servers {
         Ok(self.dialler.dial(&place.address, Some(place.tls_key)).await?.client)
     }
 
-    fn locked(&self) -> std::sync::MutexGuard<'_, Vec<(u64, Dialled)>> {
-        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
+    fn locked(&self) -> parking_lot::MutexGuard<'_, Vec<(u64, Dialled)>> {
+        self.connected.lock()
     }
 
     /// Drops a connection that failed.

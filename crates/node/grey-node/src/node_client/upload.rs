@@ -2,7 +2,6 @@
 //! returns to that server after a failure.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use futures_util::{StreamExt, stream};
 use grey_blob::{BlobError, BlobStore, Growing, Pieces};
 use grey_proof::Digest;
 use grey_wire::{BlobPiece, NodePlaneClient, PIECE_BYTES, StoreBlobReply};
+use parking_lot::Mutex;
 use tokio::sync::mpsc::channel;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -98,7 +98,7 @@ impl Default for Upload {
 
 impl Upload {
     fn at<T>(&self, place: &ServerPlace, access: impl FnOnce(&mut Start) -> T) -> T {
-        access(self.starts.lock().unwrap_or_else(PoisonError::into_inner).entry(place.number).or_default())
+        access(self.starts.lock().entry(place.number).or_default())
     }
 
     fn confirm(&self, place: &ServerPlace, bytes: u64) {
@@ -147,7 +147,7 @@ impl Upload {
             failures: Mutex::default(),
         };
         let made: u32 = join_all((0..needed).map(|_| round.copy())).await.into_iter().map(u32::from).sum();
-        let failures = round.failures.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let failures = round.failures.into_inner();
         if made as usize == needed { Ok(()) } else { Err((made, failures)) }
     }
 }
@@ -173,7 +173,7 @@ impl Round<'_> {
                 return true;
             };
             let is_local = failure.fault == Fault::Local;
-            self.failures.lock().unwrap_or_else(PoisonError::into_inner).add(&place, failure);
+            self.failures.lock().add(&place, failure);
             if is_local {
                 break;
             }

@@ -41,8 +41,8 @@ async fn reserve(
 ) -> Result<bool, Problem> {
     match turn.reserve(blob.size_bytes, is_signed).await {
         Err(problem) if is_of_quota(&problem) => {
-            claims::learn(node, Scope::Only(tenant), vec![blob.digest]).await?;
-            let found = usable(node, Scope::Only(tenant), &blob.digest, None).await?;
+            claims::learn(&node.stored, Scope::Only(tenant), vec![blob.digest]).await?;
+            let found = usable(&node.stored, Scope::Only(tenant), &blob.digest, None).await?;
             if found == Some(blob.size_bytes) { Ok(false) } else { Err(problem) }
         }
         reserved => reserved.map(|()| true),
@@ -60,7 +60,8 @@ pub(super) async fn receive_parts(
     if is_new && !reserve((node, tenant), &turn, blob, true).await? {
         return Ok(Upload::Whole);
     }
-    let upload = node.blobs.receive_parts(blob, Sender::Tenant(tenant)).await.map_err(content_refused)?;
+    let upload =
+        node.stored.blobs.receive_parts(blob, Sender::Tenant(tenant)).await.map_err(content_refused)?;
     match upload {
         Upload::Whole => turn.finish(blob, None).await?,
         Upload::Unfinished(_) if !is_new => turn.reserve(blob.size_bytes, true).await?,
@@ -89,7 +90,7 @@ pub(super) async fn receive(
         let blob = BlobReference { digest, size_bytes };
         if part.is_none_or(|part| (part.blob, part.offset) == (blob, 0)) {
             UploadTurn::of_blob(node, tenant, blob).await.finish(blob, None).await?;
-            node.blobs.local.put(head, Some(until)).await.map_err(upload_refused)?;
+            node.stored.blobs.local.put(head, Some(until)).await.map_err(upload_refused)?;
             return Ok(Arrived::Whole(blob));
         }
     }
@@ -107,7 +108,7 @@ pub(super) async fn receive(
         }
     };
     if let Arrived::Whole(blob) = arrived {
-        node.blobs.local.retain_until(&blob.digest, until).await.map_err(upload_refused)?;
+        node.stored.blobs.local.retain_until(&blob.digest, until).await.map_err(upload_refused)?;
     }
     Ok(arrived)
 }
@@ -122,11 +123,11 @@ async fn receive_part(
         return Ok(Arrived::Bytes(blob));
     }
     let until = SystemTime::now() + UNCHARGED_TIME;
-    match node.blobs.local.put_part(key, (offset, blob.size_bytes), pieces, until).await {
+    match node.stored.blobs.local.put_part(key, (offset, blob.size_bytes), pieces, until).await {
         Ok(Received::Whole) => turn.finish(blob, None).await.map(|()| Arrived::Whole(blob)),
         Ok(Received::Bytes(size_bytes)) => Ok(Arrived::Bytes(BlobReference { size_bytes, ..blob })),
         Err(error) => {
-            if node.blobs.local.received_bytes(&key) == 0 {
+            if node.stored.blobs.local.received_bytes(&key) == 0 {
                 drop(turn.end(Duration::ZERO).await);
             }
             Err(upload_refused(error))
@@ -175,8 +176,11 @@ async fn receive_stream<'a>(
         Box::pin(stream::try_unfold(metered, |mut metered| async move {
             Ok(metered.next().await?.map(|piece| (piece, metered)))
         }));
-    let stored =
-        node.blobs.local.put_stream(pieces, limits::OUTPUT_LIMIT_BYTES, SystemTime::now() + UNCHARGED_TIME);
+    let stored = node.stored.blobs.local.put_stream(
+        pieces,
+        limits::OUTPUT_LIMIT_BYTES,
+        SystemTime::now() + UNCHARGED_TIME,
+    );
     let (digest, size_bytes) = stored.await.map_err(upload_refused)?;
     let blob = BlobReference { digest, size_bytes };
     UploadTurn::of_blob(node, tenant, blob).await.finish(blob, Some(turn)).await.map(|()| blob)

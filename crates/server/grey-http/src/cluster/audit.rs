@@ -7,7 +7,7 @@ use axum::response::Response;
 use grey_api::{AuditList, ErrorCode, Problem};
 use grey_proof::{AUDIT_EXPORT_TYPE, AuditCheckpoint, AuditLine, AuditRecord, log_inclusion_path};
 use grey_server::audit::AuditRecords;
-use grey_server::node::Node;
+use grey_server::node::{Node, StoredWork};
 use grey_server::problems::unreadable;
 use serde::Deserialize;
 
@@ -87,10 +87,10 @@ impl ListQuery {
 }
 
 /// The reader, once this server has every record that was committed before.
-async fn records(node: &Node) -> Result<AuditRecords, Problem> {
-    node.control.read_with_history(|_| ()).await?;
-    node.control.wait_for_missing_history().await?;
-    Ok(node.audit.clone())
+async fn records(stored: &StoredWork) -> Result<AuditRecords, Problem> {
+    stored.live.control.read_with_history(|_| ()).await?;
+    stored.live.control.wait_for_missing_history().await?;
+    Ok(stored.audit.clone())
 }
 
 /// `GET /v1/audit`.
@@ -105,7 +105,7 @@ pub(crate) async fn list(
         let detail = format!("`{shown}` is not an outcome; the outcomes are applied and refused");
         return Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field("outcome")));
     }
-    let records = records(&node).await?;
+    let records = records(&node.stored).await?;
     json(&blocking(move || query.page(&records)).await?)
 }
 
@@ -120,7 +120,7 @@ pub(crate) async fn export(
     State(node): State<Arc<Node>>,
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, Refusal> {
-    let records = records(&node).await?;
+    let records = records(&node.stored).await?;
     let limit = query.limit.unwrap_or(MAX_EXPORTED).clamp(1, MAX_EXPORTED);
     let from = query.from.unwrap_or(0);
     let read = move || records.from(from, limit + 1).map_err(|error| unreadable(&error));
@@ -128,7 +128,7 @@ pub(crate) async fn export(
     let next = found.get(limit).map(|stored| stored.record.number);
     found.truncate(limit);
     let Some(last) = found.last() else { return Ok(typed("application/x-ndjson", String::new())) };
-    let (prover, position) = (node.prover.clone(), last.position);
+    let (prover, position) = (node.keys.prover.clone(), last.position);
     let checkpoint = prover.checkpoint(position).await?;
     let lines = blocking(move || {
         let header = AuditCheckpoint {

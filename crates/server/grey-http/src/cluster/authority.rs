@@ -17,7 +17,7 @@ use grey_node::random::random;
 use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_server::audit::on_same_behalf;
-use grey_server::node::Node;
+use grey_server::node::{Keys, LiveState, Node};
 use grey_trust::{CertifiedIssuer, from_pem, pem, request_pem};
 
 use crate::reply::{Refusal, json, parse, whole};
@@ -25,8 +25,8 @@ use crate::reply::{Refusal, json, parse, whole};
 /// Time for this server to start issuing with the new key after the cluster has committed it.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn issuing(node: &Node) -> Result<Arc<Issuing>, Problem> {
-    node.issuing.clone().ok_or_else(|| {
+fn issuing(keys: &Keys) -> Result<Arc<Issuing>, Problem> {
+    keys.issuing.clone().ok_or_else(|| {
         Problem::new(
             ErrorCode::InvalidRequest,
             "a local cluster has no issuing key: its root key signs all certificates",
@@ -40,8 +40,8 @@ struct Agreed {
     voters: Vec<u64>,
 }
 
-async fn agreed(node: &Node) -> Result<Agreed, Problem> {
-    node.control
+async fn agreed(live: &LiveState) -> Result<Agreed, Problem> {
+    live.control
         .read_linearizable(|replica| {
             let state = replica.state();
             let current = state.issuing_authority().and_then(|row| row.current.as_ref());
@@ -59,8 +59,8 @@ fn failed(error: &NodeError) -> Problem {
 
 /// `POST /v1/cluster/authority/request`.
 pub(crate) async fn request(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    let issuing = issuing(&node)?;
-    agreed(&node).await?;
+    let issuing = issuing(&node.keys)?;
+    agreed(&node.live).await?;
     if !issuing.may_make() {
         let detail = "the leader is leaving the cluster, and must not learn the next issuing key";
         return Err(Refusal(
@@ -69,7 +69,7 @@ pub(crate) async fn request(State(node): State<Arc<Node>>) -> Result<Response, R
     }
     let asked = issuing.ask(random().map_err(|error| failed(&error))?).map_err(|error| failed(&error))?;
     json(&IssuingKeyAsked {
-        cluster: node.signing.cluster.to_string(),
+        cluster: node.keys.signing.cluster.to_string(),
         public_key: Digest(asked.key.to_bytes()).to_string(),
         serial: asked.serial,
         root_certificate: pem(&asked.root),
@@ -93,10 +93,10 @@ pub(crate) async fn follow(
 }
 
 async fn set(node: &Node, certified: CertifiedIssuer) -> Result<IssuingKeyStatus, Problem> {
-    let issuing = issuing(node)?;
+    let issuing = issuing(&node.keys)?;
     let _one_at_a_time = issuing.following.lock().await;
     // A key that an earlier leader proposed is either current after this read or never will be.
-    let Agreed { follows, voters, .. } = agreed(node).await?;
+    let Agreed { follows, voters, .. } = agreed(&node.live).await?;
     let next = issuing.certified(certified).await.map_err(|error| failed(&error))?;
     let have = issuing.spread(&next).await;
     let have = voters.iter().filter(|voter| have.contains(voter)).count();
@@ -110,7 +110,7 @@ async fn set(node: &Node, certified: CertifiedIssuer) -> Result<IssuingKeyStatus
                     can reach one another, and run `grey cluster rekey` again";
         return Err(Problem::new(ErrorCode::Unavailable, detail).hint(hint));
     }
-    let own = node.signing.certified().issuers.first().cloned();
+    let own = node.keys.signing.certified().issuers.first().cloned();
     let previous = issuing.certificate().or(own).as_ref().map(kept).transpose();
     let certificate = next.authority().certificate();
     let command = SetIssuingAuthority {
@@ -121,7 +121,7 @@ async fn set(node: &Node, certified: CertifiedIssuer) -> Result<IssuingKeyStatus
         not_after_wall_ms: certificate.not_after_ms,
         wall_ms: wall_ms(),
     };
-    node.control.propose(Command::SetIssuingAuthority(command)).await?;
+    node.live.control.propose(Command::SetIssuingAuthority(command)).await?;
     issuing.settled(SETTLE_TIMEOUT).await;
     issuing.status().ok_or_else(|| Problem::new(ErrorCode::Internal, "the server lost the issuing key"))
 }

@@ -41,18 +41,19 @@ pub(crate) async fn check(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let request: StorageCheckRequest = parse(&whole(body)?, "the check")?;
-    let mut servers = node.control.read_linearizable(|replica| servers(replica.state())).await?;
-    if node.is_local {
-        servers = vec![(node.server, grey_node::config::host_name())];
+    let mut servers = node.live.control.read_linearizable(|replica| servers(replica.state())).await?;
+    if node.live.is_local {
+        servers = vec![(node.live.server, grey_node::config::host_name())];
     }
-    let last = node.health.scans(node.server).values().map(|scan| scan.checked).max().unwrap_or(0);
+    let last =
+        node.monitoring.health.scans(node.live.server).values().map(|scan| scan.checked).max().unwrap_or(0);
     let next = wall_ms().max(last.saturating_add(1));
     let id = request.id.map_or(next, |id| id.min(next));
-    node.health.request_check(CheckFiles { id, reads_all: !request.quick }).await;
-    let scans = node.health.scans(node.server);
+    node.monitoring.health.request_check(CheckFiles { id, reads_all: !request.quick }).await;
+    let scans = node.monitoring.health.scans(node.live.server);
     let finished = servers.iter().filter_map(|(number, _)| scans.get(number)).all(|scan| scan.checked >= id);
     let servers = servers.into_iter().map(|(number, name)| checked(name, scans.get(&number), id)).collect();
-    let losses = &node.blobs.census.findings().losses;
+    let losses = &node.stored.blobs.census.findings().losses;
     json(&StorageCheck {
         id,
         finished,

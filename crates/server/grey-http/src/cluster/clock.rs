@@ -19,14 +19,14 @@ const MAX_DIFFERENCE_MS: u64 = 5 * 60_000;
 
 /// `GET /v1/cluster/clock`.
 pub(crate) async fn show(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    let (reading, offsets_ms, membership) = (reading(), offsets_ms(), node.membership());
+    let (reading, offsets_ms, membership) = (reading(), offsets_ms(), node.live.membership());
     let clocks = membership.nodes().filter_map(|row| {
         Some(ServerClock { offset_ms: *offsets_ms.get(&row.server?)?, name: row.name.clone() })
     });
     let mut servers: Vec<ServerClock> = clocks.collect();
     servers.sort_by(|left, right| left.name.cmp(&right.name));
-    let applied = &node.retention.applied;
-    let delay = applied.delay(Duration::from_millis(node.retention.policy().results_ms));
+    let applied = &node.stored.retention.applied;
+    let delay = applied.delay(Duration::from_millis(node.stored.retention.policy().results_ms));
     json(&ClockStatus {
         time_ms: reading.wall_ms,
         agreed: reading.is_agreed,
@@ -55,6 +55,6 @@ pub(crate) async fn accept(
             problem.hint("correct the wrong clock; `grey cluster clock` shows the leader's"),
         ));
     }
-    node.control.propose(Command::AcceptTime(AcceptTime { wall_ms, uptime })).await?;
+    node.live.control.propose(Command::AcceptTime(AcceptTime { wall_ms, uptime })).await?;
     show(State(node)).await
 }

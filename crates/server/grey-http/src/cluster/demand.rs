@@ -17,8 +17,8 @@ use crate::reply::{Refusal, blocking, json, parse, whole};
 
 /// The tasks that wait for a worker. Any number of cache hits of one kind need 1 worker that confirms them.
 async fn all_demand(node: &Node) -> Result<Vec<Demand>, Problem> {
-    let hits = node.confirmations.without_worker();
-    let read = node.control.read_linearizable(move |replica| {
+    let hits = node.cache.confirmations.without_worker();
+    let read = node.live.control.read_linearizable(move |replica| {
         let state = replica.state();
         let of_hit = |task| {
             let (first, group) = state.group_of(task)?;
@@ -34,7 +34,7 @@ async fn all_demand(node: &Node) -> Result<Vec<Demand>, Problem> {
 pub(crate) async fn list(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
     let kinds = all_demand(&node).await?;
     let shown = |Demand { applicant, spec, owners, tasks, partition: _ }| DemandKind {
-        tenant: node.tenant_name(applicant.tenant),
+        tenant: node.live.tenant_name(applicant.tenant),
         tasks,
         owners,
         cpu_millicores: spec.resources.cpu_millicores,
@@ -74,12 +74,12 @@ pub(crate) async fn report_pools(
         }
     }
     let shapes = pools.iter().map(|pool| {
-        Ok((shape_of_request(&node.membership(), &pool.shape, pool.owner.clone())?, pool.available))
+        Ok((shape_of_request(&node.live.membership(), &pool.shape, pool.owner.clone())?, pool.available))
     });
     let shapes = shapes.collect::<Result<Vec<_>, Problem>>()?;
     let kinds = all_demand(&node).await?;
     for (pool, (shape, _)) in pools.iter().zip(&shapes) {
-        node.machine_pools.report(&pool.name, shape, pool.starting > 0, pool.failure.as_deref());
+        node.workers.machine_pools.report(&pool.name, shape, pool.starting > 0, pool.failure.as_deref());
     }
     json(&MachinesWanted { machines: blocking(move || Ok(machines_for(&kinds, &shapes))).await? })
 }

@@ -17,10 +17,11 @@ use grey_core::{
 };
 use grey_node::clock::wall_ms;
 use grey_proof::Digest;
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 use grey_server::views::shapes::{tenant_ids, tenant_names};
 use grey_trust::JoinToken;
 
+use crate::part::Part;
 use crate::reply::{Refusal, json, parse, whole};
 use crate::tokens::{must_last, not_created, one_of, secret};
 
@@ -28,9 +29,9 @@ use crate::tokens::{must_last, not_created, one_of, secret};
 const LISTED_BY: (&str, &str) = ("join token", "token list --join");
 
 /// All join tokens of the current state, by creation time. A token is gone once it is used up.
-async fn all(node: &Node) -> Result<Vec<(Digest, JoinTokenStatus)>, Problem> {
+async fn all(live: &LiveState) -> Result<Vec<(Digest, JoinTokenStatus)>, Problem> {
     let wall_ms = wall_ms();
-    let read = node.control.read_linearizable(move |replica| {
+    let read = live.control.read_linearizable(move |replica| {
         let (state, mut workers) = (replica.state(), BTreeMap::<Digest, u64>::new());
         state.origins().for_each(|(_, origin)| *workers.entry(origin.token).or_default() += 1);
         let status = |row: &JoinTokenRow| JoinTokenStatus {
@@ -59,26 +60,23 @@ async fn all(node: &Node) -> Result<Vec<(Digest, JoinTokenStatus)>, Problem> {
 
 /// `GET /v1/join-tokens`.
 pub(crate) async fn list(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    json(&JoinTokenList { tokens: all(&node).await?.into_iter().map(|(_, status)| status).collect() })
+    json(&JoinTokenList { tokens: all(&node.live).await?.into_iter().map(|(_, status)| status).collect() })
 }
 
 /// `DELETE /v1/join-tokens/{id}`: the whole digest, or enough of its beginning to name one token.
-pub(crate) async fn revoke(
-    State(node): State<Arc<Node>>,
-    Path(id): Path<String>,
-) -> Result<Response, Refusal> {
-    let tokens = all(&node).await?;
+pub(crate) async fn revoke(Part(live): Part<LiveState>, Path(id): Path<String>) -> Result<Response, Refusal> {
+    let tokens = all(&live).await?;
     let (id, status) = one_of(&tokens, &id, LISTED_BY, |(id, _)| *id)?;
-    node.control.propose(Command::RevokeJoinToken(RevokeJoinToken { id: *id })).await?;
+    live.control.propose(Command::RevokeJoinToken(RevokeJoinToken { id: *id })).await?;
     json(status)
 }
 
 /// `DELETE /v1/join-tokens/{id}/workers`. The token may be used up, expired or revoked.
 pub(crate) async fn remove_workers(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
-    let found = node.control.read_linearizable(move |replica| {
+    let found = live.control.read_linearizable(move |replica| {
         let state = replica.state();
         let of_workers = state.origins().map(|(_, origin)| origin.token);
         let ids: BTreeSet<Digest> = state.join_tokens().map(|row| row.id).chain(of_workers).collect();
@@ -86,7 +84,7 @@ pub(crate) async fn remove_workers(
         Ok::<_, Problem>((id, state.admitted_by(&id).len() as u64))
     });
     let (id, workers) = found.await??;
-    node.control.propose(Command::RemoveWorkersOfToken(RemoveWorkersOfToken { id })).await?;
+    live.control.propose(Command::RemoveWorkersOfToken(RemoveWorkersOfToken { id })).await?;
     json(&WorkersRemoved { id: id.to_string(), workers })
 }
 
@@ -134,7 +132,7 @@ pub(crate) async fn create_for_workers(
     must_last(valid_ms, limits::WORKER_TOKEN_MS)?;
     let terms = WorkerTerms {
         labels: labels.into_iter().collect(),
-        tenants: tenant_ids(&node.membership(), &tenants)?,
+        tenants: tenant_ids(&node.live.membership(), &tenants)?,
         added: TermsFields { owner, exact_labels: exact_labels.then_some(()), lasting: None },
     };
     let command = |token| {
@@ -151,16 +149,16 @@ async fn issue(
     valid_ms: u64,
     command: impl FnOnce(JoinTokenRow) -> Command,
 ) -> Result<Response, Refusal> {
-    if node.membership().nodes().next().is_none() {
+    if node.live.membership().nodes().next().is_none() {
         let detail = "a local cluster is one process, and no node can join it";
         let problem = Problem::new(ErrorCode::Conflict, detail);
         return Err(Refusal(problem.hint("`grey cluster init` creates a cluster of several machines")));
     }
     let created_wall_ms = wall_ms();
-    let token = JoinToken::new(node.signing.cluster, secret()?);
+    let token = JoinToken::new(node.keys.signing.cluster, secret()?);
     let expires_wall_ms = created_wall_ms.saturating_add(valid_ms);
     let row = JoinTokenRow { id: token.id(), role, expires_wall_ms, created_wall_ms };
-    let created = node.control.propose(command(row)).await;
+    let created = node.live.control.propose(command(row)).await;
     created.map_err(|problem| not_created(problem, "create another one; the first one expires unused"))?;
     json(&JoinTokenCreated {
         token: token.reveal(),

@@ -31,11 +31,12 @@ use grey_replica::Replica;
 use grey_server::auth::{Principal, Scope};
 use grey_server::followers;
 use grey_server::metrics::{known_workers, sampling_status};
-use grey_server::node::Node;
+use grey_server::node::{Keys, LiveState, Monitoring, Node};
 use grey_server::views::sharing;
 
 use super::query::Parameters;
 use super::reply::{Refusal, json, parse, typed, value, whole};
+use crate::part::Part;
 
 fn devices(kind: &WorkerDevices) -> (String, DeviceStatus) {
     (kind.name.clone(), DeviceStatus { count: kind.count, asked_for: kind.charged })
@@ -81,17 +82,18 @@ pub(crate) async fn show(
 
 /// The status as the leader knows it, or with `stale` as this server does.
 pub(crate) async fn status(node: &Node, scope: Scope, stale: bool) -> Result<ClusterStatus, Problem> {
-    let identity = (node.signing.cluster, node.signing.root.class.name());
+    let identity = (node.keys.signing.cluster, node.keys.signing.root.class.name());
     let data_dir = node.data_dir.display().to_string();
-    let refusing = node.disk.refusal().map(|problem| problem.detail);
-    let (retention, server) = (node.retention.status(&node.records), node.server);
-    let (ended, pressure) = (node.rate.in_last_minute(), node.pressure.level().name().to_owned());
-    let issuing = node.issuing.clone();
-    let commit_times = node.meters.commit_times();
+    let refusing = node.stored.disk.refusal().map(|problem| problem.detail);
+    let (retention, server) = (node.stored.retention.status(&node.stored.records), node.live.server);
+    let (ended, pressure) =
+        (node.monitoring.rate.in_last_minute(), node.admission.pressure.level().name().to_owned());
+    let issuing = node.keys.issuing.clone();
+    let commit_times = node.monitoring.meters.commit_times();
     let backup = node.backups.as_ref().map(|backups| backups.status());
-    let (secrets, full) = (node.keyring.status(), node.full_servers());
+    let (secrets, full) = (node.keys.keyring.status(), node.full_servers());
     let copies = node.copies();
-    let storage = grey_server::views::storage::status(node, scope);
+    let storage = grey_server::views::storage::status(&node.stored, scope);
     let health = grey_server::views::health::of_cluster(node);
     let read = move |replica: &Replica| {
         let state = replica.state();
@@ -154,35 +156,39 @@ pub(crate) async fn status(node: &Node, scope: Scope, stale: bool) -> Result<Clu
         };
         ClusterStatus { health: Some(health(state, &status)), ..status }
     };
-    if stale { node.control.read_local(read).await } else { node.control.read_linearizable(read).await }
+    if stale {
+        node.live.control.read_local(read).await
+    } else {
+        node.live.control.read_linearizable(read).await
+    }
 }
 
 /// `POST /v1/cluster/preemption`.
 pub(crate) async fn set_preemption(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let wanted: Preemption = parse(&whole(body)?, "the setting")?;
     let changed = move |replica: &Replica| sharing::changed_preemption(replica.state(), wanted);
-    let setting = node.control.read_linearizable(changed).await?;
-    node.control.propose(Command::SetPreemption(SetPreemption { setting })).await?;
+    let setting = live.control.read_linearizable(changed).await?;
+    live.control.propose(Command::SetPreemption(SetPreemption { setting })).await?;
     json(&sharing::preemption(setting))
 }
 
 /// `POST /v1/cluster/half-life`.
 pub(crate) async fn half_life(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let wanted: ServiceHalfLife = parse(&whole(body)?, "the half-life")?;
     let half_life_ms = wanted.half_life_ms;
-    node.control.propose(Command::SetServiceHalfLife(SetServiceHalfLife { half_life_ms })).await?;
+    live.control.propose(Command::SetServiceHalfLife(SetServiceHalfLife { half_life_ms })).await?;
     json(&wanted)
 }
 
 /// `GET /v1/cluster/root`.
-pub(crate) async fn root(State(node): State<Arc<Node>>) -> Response {
-    typed("application/json", node.signing.root.encode())
+pub(crate) async fn root(Part(keys): Part<Keys>) -> Response {
+    typed("application/json", keys.signing.root.encode())
 }
 
 /// `POST /v1/cluster/shutdown`.
@@ -202,12 +208,12 @@ pub(crate) async fn live() -> Response {
 }
 
 /// `GET /health/ready`: whether this server answers requests. A follower forwards them to the leader.
-pub(crate) async fn ready(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    node.health.readiness().await?;
+pub(crate) async fn ready(Part(monitoring): Part<Monitoring>) -> Result<Response, Refusal> {
+    monitoring.health.readiness().await?;
     Ok(typed("text/plain", "ready\n"))
 }
 
 /// `GET /v1/cluster/load`.
-pub(crate) async fn load(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    json(&node.over_time.load())
+pub(crate) async fn load(Part(monitoring): Part<Monitoring>) -> Result<Response, Refusal> {
+    json(&monitoring.over_time.load())
 }

@@ -14,8 +14,8 @@ use grey_machine::restrictions::Restrictions;
 use grey_proof::Digest;
 use grey_replica::FollowerState;
 use grey_server::followers;
-use grey_server::leader::raise::is_served;
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
+use grey_server::raise_obstacle::is_served;
 use grey_server::threads::refusal_recorder::record_last_refusals;
 use grey_server::views::shapes::shape_of_worker;
 
@@ -78,9 +78,9 @@ fn status(
 
 /// Every node of the current state, servers first, with its version and its worker.
 pub(crate) async fn all(node: &Node) -> Result<Vec<(Digest, NodeStatus)>, Problem> {
-    let (full, worker_versions) = (node.full_servers(), node.worker_versions.clone());
+    let (full, worker_versions) = (node.full_servers(), node.workers.worker_versions.clone());
     let copies = node.copies();
-    let found = node.control.read_linearizable(move |replica| {
+    let found = node.live.control.read_linearizable(move |replica| {
         let state = replica.state();
         let announced = state.workers().iter().map(|(id, worker)| {
             let (presence, health) = (worker.presence.name(), worker.quarantine.standing.name());
@@ -169,8 +169,8 @@ pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) 
 }
 
 /// Asks for a retry until a new leader knows which voters answer. Without a state, a lost voter would not count.
-async fn must_know_all_voters(node: &Node, all: &[(Digest, NodeStatus)]) -> Result<(), Problem> {
-    let voters = node.control.read_local(|replica| replica.membership().voters.clone()).await?;
+async fn must_know_all_voters(live: &LiveState, all: &[(Digest, NodeStatus)]) -> Result<(), Problem> {
+    let voters = live.control.read_local(|replica| replica.membership().voters.clone()).await?;
     let is_unknown = |status: &NodeStatus| {
         status.replication.is_none() && status.server.is_some_and(|server| voters.contains(&server))
     };
@@ -183,7 +183,7 @@ async fn set_standing(node: &Node, id: &str, standing: NodeStanding) -> Result<R
     let nodes = all(node).await?;
     let (digest, before) = find(&nodes, id)?.clone();
     if before.server.is_some() && standing != NodeStanding::Admitted {
-        must_know_all_voters(node, &nodes).await?;
+        must_know_all_voters(&node.live, &nodes).await?;
     }
     match standing {
         NodeStanding::Blocked => must_keep_majority(&nodes, &before)?,
@@ -199,9 +199,9 @@ async fn set_standing(node: &Node, id: &str, standing: NodeStanding) -> Result<R
         NodeStanding::Admitted => {}
     }
     if before.leads && standing != NodeStanding::Admitted {
-        record_last_refusals(&node.refusals, &node.control).await;
+        record_last_refusals(&node.monitoring.refusals, &node.live.control).await;
     }
-    node.control.propose(Command::SetNodeStanding(SetNodeStanding { node: digest, standing })).await?;
+    node.live.control.propose(Command::SetNodeStanding(SetNodeStanding { node: digest, standing })).await?;
     // The removal can already have deleted the node's row. A leader that removes itself loses the leadership, and then
     // cannot read the state.
     let after = all(node).await.ok().and_then(|all| Some(find(&all, &digest.to_string()).ok()?.1.clone()));
@@ -255,9 +255,9 @@ pub(crate) async fn remove(
     let nodes = all(&node).await?;
     let (_, removed) = find(&nodes, &id)?;
     if let Some(number) = removed.server.filter(|_| removed.standing != NodeStanding::Leaving.name()) {
-        must_know_all_voters(&node, &nodes).await?;
+        must_know_all_voters(&node.live, &nodes).await?;
         must_keep_a_server(&nodes, removed)?;
-        if !is_served(&node.membership()) {
+        if !is_served(&node.live.membership()) {
             return block_until_raised(&node, removed).await;
         }
         let serves = removed.standing == NodeStanding::Admitted.name() && !is_lost_server(removed);
@@ -314,7 +314,10 @@ pub(crate) async fn promote(
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let digest = find(&all(&node).await?, &id)?.0;
-    node.control.propose(Command::SetSpare(SetSpare { node: digest, spare: false, replaces: None })).await?;
+    node.live
+        .control
+        .propose(Command::SetSpare(SetSpare { node: digest, spare: false, replaces: None }))
+        .await?;
     json(&find(&all(&node).await?, &digest.to_string())?.1)
 }
 
@@ -337,7 +340,7 @@ async fn change_worker(
 ) -> Result<Response, Refusal> {
     let (digest, status) = find(&all(node).await?, id)?.clone();
     is_worker(&status)?;
-    node.control.propose(change(digest)).await?;
+    node.live.control.propose(change(digest)).await?;
     json(&find(&all(node).await?, &digest.to_string())?.1)
 }
 
@@ -388,7 +391,7 @@ pub(crate) async fn declare_off(
 ) -> Result<Response, Refusal> {
     let mut nodes = all(&node).await?;
     // A restore or a recovery removes nodes, and the cluster still waits for the attempts of their workers.
-    let removed = node.control.read_local(|replica| {
+    let removed = node.live.control.read_local(|replica| {
         let state = replica.state();
         let waited_for = state.disconnections().keys().filter_map(|worker| state.workers().get(worker));
         let removed = waited_for.filter(|worker| state.node(&worker.node).is_none());
@@ -402,7 +405,7 @@ pub(crate) async fn declare_off(
     let waited_for: Vec<_> = nodes.iter().filter(|(_, status)| is_waited_for(status)).cloned().collect();
     let (digest, before) = find(&waited_for, &id).or_else(|_| find(&nodes, &id))?.clone();
     is_worker(&before)?;
-    node.control.propose(Command::DeclareOff(DeclareOff { node: digest })).await?;
+    node.live.control.propose(Command::DeclareOff(DeclareOff { node: digest })).await?;
     let after = all(&node).await?.into_iter().find(|(node, _)| *node == digest);
     json(&after.map_or(NodeStatus { held: Some(0), ..before }, |(_, status)| status))
 }

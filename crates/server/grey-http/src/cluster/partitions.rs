@@ -10,8 +10,9 @@ use axum::response::Response;
 use grey_api::{ErrorCode, PartitionList, PartitionSettings, PartitionStatus, Problem};
 use grey_core::{Command, DeletePartition, Partition, SetPartition, Worker, WorkerSet};
 use grey_request::{refuse, worker_set};
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 
+use crate::part::Part;
 use crate::reply::{Refusal, json, parse, whole};
 
 pub(super) fn any_labels(workers: &WorkerSet) -> Vec<BTreeMap<String, String>> {
@@ -30,8 +31,8 @@ fn settings(partition: &Partition) -> PartitionSettings {
     }
 }
 
-async fn statuses(node: &Node) -> Result<Vec<PartitionStatus>, Problem> {
-    let read = node.control.read_linearizable(|replica| {
+async fn statuses(live: &LiveState) -> Result<Vec<PartitionStatus>, Problem> {
+    let read = live.control.read_linearizable(|replica| {
         let state = replica.state();
         let mut all =
             BTreeMap::from_iter(state.partitions().map(|one| (one.name.as_str(), (settings(one), 0u64))));
@@ -52,18 +53,18 @@ fn undefined(name: &str) -> Problem {
     )
 }
 
-async fn status(node: &Node, name: &str) -> Result<PartitionStatus, Problem> {
-    statuses(node).await?.into_iter().find(|status| status.name == name).ok_or_else(|| undefined(name))
+async fn status(live: &LiveState, name: &str) -> Result<PartitionStatus, Problem> {
+    statuses(live).await?.into_iter().find(|status| status.name == name).ok_or_else(|| undefined(name))
 }
 
 /// `GET /v1/cluster/partitions`.
 pub(crate) async fn list(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    json(&PartitionList { partitions: statuses(&node).await? })
+    json(&PartitionList { partitions: statuses(&node.live).await? })
 }
 
 /// `POST /v1/cluster/partitions/{partition}`.
 pub(crate) async fn set(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     Path(name): Path<String>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
@@ -81,19 +82,19 @@ pub(crate) async fn set(
         is_default: wanted.default,
         shares_workers: wanted.shared_nodes,
     });
-    node.control.propose(Command::SetPartition(SetPartition { partition })).await?;
-    json(&status(&node, &name).await?)
+    live.control.propose(Command::SetPartition(SetPartition { partition })).await?;
+    json(&status(&live, &name).await?)
 }
 
 /// `DELETE /v1/cluster/partitions/{partition}`.
 pub(crate) async fn delete(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     Path(name): Path<String>,
 ) -> Result<Response, Refusal> {
-    let before = status(&node, &name).await?;
-    if node.membership().partitions.iter().all(|partition| partition.name != name) {
+    let before = status(&live, &name).await?;
+    if live.membership().partitions.iter().all(|partition| partition.name != name) {
         return Err(undefined(&name).into());
     }
-    node.control.propose(Command::DeletePartition(DeletePartition { name })).await?;
+    live.control.propose(Command::DeletePartition(DeletePartition { name })).await?;
     json(&before)
 }

@@ -15,7 +15,7 @@ use crate::reply::{Refusal, json, parse, whole};
 
 /// `GET /v1/cluster/retention`.
 pub(crate) async fn show(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    let times = node.retention.policy();
+    let times = node.stored.retention.policy();
     json(&RetentionTimes {
         logs_ms: Some(times.logs_ms),
         results_ms: Some(times.results_ms),
@@ -62,11 +62,11 @@ pub(crate) async fn change(
             problem.hint("give at least one of logs_ms, results_ms, inputs_ms, history_ms, audit_ms"),
         ));
     }
-    let command = if wanted.now || node.health.lacks_disk_space() {
+    let command = if wanted.now || node.monitoring.health.lacks_disk_space() {
         Command::SetRetention(SetRetention { times_ms })
     } else {
         Command::PlanRetention(PlanRetention { times_ms, wall_ms: wall_ms() })
     };
-    node.control.propose(command).await?;
+    node.live.control.propose(command).await?;
     show(State(node)).await
 }

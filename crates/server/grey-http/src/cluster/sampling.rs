@@ -12,15 +12,16 @@ use grey_core::{ClearSuspicion, Command, NodeRole, NodeStanding, Sampling, SetSa
 use grey_node::random::random;
 use grey_proof::Digest;
 use grey_server::metrics::sampling_status;
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 
 use super::nodes;
+use crate::part::Part;
 use crate::reply::{Refusal, json, parse, whole};
 use crate::tokens::one_of;
 
 /// `GET /v1/cluster/sampling`.
 pub(crate) async fn show(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    json(&node.control.read_linearizable(|replica| sampling_status(replica.state())).await?)
+    json(&node.live.control.read_linearizable(|replica| sampling_status(replica.state())).await?)
 }
 
 /// `POST /v1/cluster/sampling`.
@@ -33,12 +34,15 @@ pub(crate) async fn change(
         let detail = "`floor_ppm` has no meaning while `on` is false; leave it out";
         return Err(Problem::new(ErrorCode::InvalidRequest, detail).field("floor_ppm").into());
     }
-    let present =
-        node.control.read_linearizable(|replica| replica.state().sampling().map(|row| row.floor_ppm)).await?;
+    let present = node
+        .live
+        .control
+        .read_linearizable(|replica| replica.state().sampling().map(|row| row.floor_ppm))
+        .await?;
     let floor_ppm = wanted.floor_ppm.or(present).unwrap_or(limits::DEFAULT_SAMPLE_FLOOR_PPM);
     let key = random().map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))?;
     let sampling = wanted.on.then_some(Sampling { floor_ppm, key });
-    node.control.propose(Command::SetSampling(SetSampling { sampling })).await?;
+    node.live.control.propose(Command::SetSampling(SetSampling { sampling })).await?;
     show(State(node)).await
 }
 
@@ -68,8 +72,8 @@ fn suspects(state: &grey_core::State) -> Vec<Digest> {
 }
 
 /// `GET /v1/reputations`.
-pub(crate) async fn reputations(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    let read = node.control.read_linearizable(|replica| {
+pub(crate) async fn reputations(Part(live): Part<LiveState>) -> Result<Response, Refusal> {
+    let read = live.control.read_linearizable(|replica| {
         let state = replica.state();
         let members = state.nodes().filter(|row| row.role == NodeRole::Worker).map(|row| row.node);
         let all: BTreeSet<Digest> = members.chain(suspects(state)).collect();
@@ -89,14 +93,14 @@ async fn find(node: &Node, id: &str) -> Result<Digest, Problem> {
         }
         Ok((worker, _)) => Ok(*worker),
         Err(problem) => {
-            let suspects = node.control.read_linearizable(|replica| suspects(replica.state())).await?;
+            let suspects = node.live.control.read_linearizable(|replica| suspects(replica.state())).await?;
             one_of(&suspects, id, ("node", "node checks"), |worker| *worker).copied().map_err(|_| problem)
         }
     }
 }
 
-async fn of_worker(node: &Node, worker: Digest) -> Result<WorkerReputation, Problem> {
-    node.control.read_linearizable(move |replica| shown(replica.state(), &worker)).await
+async fn of_worker(live: &LiveState, worker: Digest) -> Result<WorkerReputation, Problem> {
+    live.control.read_linearizable(move |replica| shown(replica.state(), &worker)).await
 }
 
 /// `GET /v1/nodes/{id}/reputation`.
@@ -104,7 +108,7 @@ pub(crate) async fn reputation(
     State(node): State<Arc<Node>>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
-    json(&of_worker(&node, find(&node, &id).await?).await?)
+    json(&of_worker(&node.live, find(&node, &id).await?).await?)
 }
 
 /// `POST /v1/nodes/{id}/clear`.
@@ -114,11 +118,11 @@ pub(crate) async fn clear(
 ) -> Result<Response, Refusal> {
     let worker = find(&node, &id).await?;
     // A mistyped name must not cost an honest worker its record.
-    if !of_worker(&node, worker).await?.suspected {
+    if !of_worker(&node.live, worker).await?.suspected {
         let problem =
             Problem::new(ErrorCode::Conflict, "there is no evidence against the worker").field("id");
         return Err(problem.hint("`grey node checks` lists the suspected workers first").into());
     }
-    node.control.propose(Command::ClearSuspicion(ClearSuspicion { node: worker })).await?;
-    json(&of_worker(&node, worker).await?)
+    node.live.control.propose(Command::ClearSuspicion(ClearSuspicion { node: worker })).await?;
+    json(&of_worker(&node.live, worker).await?)
 }

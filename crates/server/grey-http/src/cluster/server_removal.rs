@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use grey_api::{ErrorCode, Problem};
 use grey_node::blobs::BlobScan;
 use grey_node::membership::ServerPlace;
-use grey_server::node::Node;
+use grey_server::node::{Node, StoredWork};
 
 /// The longest wait of one request, and the interval of its checks.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,11 +27,11 @@ pub(crate) struct Removed<'a> {
 }
 
 /// The last scan of a server; `None` if it does not answer.
-async fn scan_of(node: &Node, place: &ServerPlace) -> Option<BlobScan> {
-    if place.number == node.server {
-        return Some(node.blobs.census.scan());
+async fn scan_of(stored: &StoredWork, place: &ServerPlace) -> Option<BlobScan> {
+    if place.number == stored.live.server {
+        return Some(stored.blobs.census.scan());
     }
-    let asked = node.blobs.servers()?.membership(place);
+    let asked = stored.blobs.servers()?.membership(place);
     let reply = tokio::time::timeout(ANSWER_TIMEOUT, asked).await.ok()?.ok()?;
     reply.blob_scan
 }
@@ -66,20 +66,21 @@ pub(crate) async fn until_others_have_blobs(node: &Node, removed: Removed<'_>) -
     let Removed { number, name, serves } = removed;
     let begun = Instant::now();
     // The disks of a cluster with a bucket have nothing to look for.
-    let check = (!node.blobs.is_disk_a_cache()).then(|| node.blobs.census.check_for_removal(number));
+    let check =
+        (!node.stored.blobs.is_disk_a_cache()).then(|| node.stored.blobs.census.check_for_removal(number));
     loop {
-        let membership = node.membership();
+        let membership = node.live.membership();
         let admitted = membership.admitted_servers();
         let stays = |place: &ServerPlace| place.number != number && admitted.contains(&place.number);
         let staying: Vec<ServerPlace> = membership.servers().filter(stays).collect();
         // The state refuses to remove the last server, and a bucket outlasts all of them.
-        if staying.is_empty() || (node.blobs.is_disk_a_cache() && !serves) {
+        if staying.is_empty() || (node.stored.blobs.is_disk_a_cache() && !serves) {
             return Ok(());
         }
         if let Some(check) = check {
-            node.health.request_check(check).await;
+            node.monitoring.health.request_check(check).await;
         }
-        let mut answers = join_all(staying.iter().map(|place| scan_of(node, place))).await;
+        let mut answers = join_all(staying.iter().map(|place| scan_of(&node.stored, place))).await;
         for scan in answers.iter_mut().flatten() {
             if check.is_some_and(|check| scan.checked < check.id) {
                 *scan = BlobScan::default();

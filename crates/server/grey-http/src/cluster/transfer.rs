@@ -51,7 +51,7 @@ pub(crate) async fn leadership(
     let ready = if to.is_none() { transfer_to_ready(&node).await } else { None };
     let full = node.full_servers();
     let is_full = to.map_or(!full.is_empty(), |to| full.contains(&to));
-    if ready.is_none() && is_full && !full.contains(&node.server) {
+    if ready.is_none() && is_full && !full.contains(&node.live.server) {
         let which = if to.is_some() { "that server" } else { "each server that could take over" };
         let detail = format!("the disk of {which} is full, so it would refuse all new work");
         let problem = Problem::new(ErrorCode::Conflict, detail).field("to");
@@ -66,9 +66,9 @@ pub(crate) async fn leadership(
         let detail = format!("server {leader} leads now, not server {to}");
         return Err(Refusal(Problem::new(ErrorCode::Conflict, detail).hint("try again")));
     }
-    let membership = node.membership();
+    let membership = node.live.membership();
     let name = membership.nodes().find(|row| row.server == Some(leader)).map(|row| row.name.clone());
-    json(&LeadershipTransferred { leader, name: name.unwrap_or_default(), before: node.server })
+    json(&LeadershipTransferred { leader, name: name.unwrap_or_default(), before: node.live.server })
 }
 
 #[cfg(test)]

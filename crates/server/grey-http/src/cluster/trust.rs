@@ -11,17 +11,17 @@ use grey_attest::{PolicyError, TrustPolicy};
 use grey_core::{Command, NodeAppraisal, SetTrustPolicy, TrustPolicyRow};
 use grey_document::typed_toml;
 use grey_proof::{Digest, RootClass};
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 
 use crate::reply::{Refusal, json, parse, whole};
 
 /// `GET /v1/cluster/trust-policy`.
 pub(crate) async fn show(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    json(&in_force(&node).await?)
+    json(&in_force(&node.live).await?)
 }
 
-async fn in_force(node: &Node) -> Result<TrustPolicyStatus, Refusal> {
-    let row = node.control.read_linearizable(|replica| replica.state().trust_policy().cloned()).await?;
+async fn in_force(live: &LiveState) -> Result<TrustPolicyStatus, Refusal> {
+    let row = live.control.read_linearizable(|replica| replica.state().trust_policy().cloned()).await?;
     let digest = row.as_ref().map_or(Digest::ZERO, TrustPolicyRow::digest);
     let policy = row.map(|row| String::from_utf8_lossy(&row.file).into_owned()).unwrap_or_default();
     Ok(TrustPolicyStatus { policy, digest: digest.to_string(), newly_allowed: None })
@@ -41,7 +41,7 @@ pub(crate) async fn change(
         Refusal(refuse(detail).hint("check the file with `grey trust policy check FILE`"))
     })?;
     let lab = policy.lab.is_some();
-    if lab && node.signing.root.class != RootClass::Lab {
+    if lab && node.keys.signing.root.class != RootClass::Lab {
         let problem = refuse(
             "the policy has roots of a laboratory, whose owner can forge evidence, and this cluster is not of the \
              class `lab`"
@@ -50,11 +50,11 @@ pub(crate) async fn change(
         let hint = "remove the section [lab], or create a cluster for tests with `grey cluster init --lab`";
         return Err(Refusal(problem.hint(hint)));
     }
-    let before = TrustPolicy::parse(in_force(&node).await?.policy.as_bytes());
+    let before = TrustPolicy::parse(in_force(&node.live).await?.policy.as_bytes());
     let newly_allowed = before.ok().map(|before| policy.newly_allowed(&before));
     let file = change.policy.into_bytes();
-    node.control.propose(Command::SetTrustPolicy(SetTrustPolicy { file, lab })).await?;
-    json(&TrustPolicyStatus { newly_allowed, ..in_force(&node).await? })
+    node.live.control.propose(Command::SetTrustPolicy(SetTrustPolicy { file, lab })).await?;
+    json(&TrustPolicyStatus { newly_allowed, ..in_force(&node.live).await? })
 }
 
 /// An appraisal as `GET /v1/nodes` has it.

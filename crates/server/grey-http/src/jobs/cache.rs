@@ -36,10 +36,11 @@ pub(crate) async fn dry_run(
 ) -> Result<Response, Refusal> {
     let DryRunRequest { job, lists } = parse(&whole(body)?, "the dry run")?;
     let (fields, groups) = listed(job)?;
-    let (user, _) = auth::submitter_and_suspension(&node.membership(), &principal, fields.tenant.as_deref())?;
+    let (user, _) =
+        auth::submitter_and_suspension(&node.live.membership(), &principal, fields.tenant.as_deref())?;
     let (mut submission, _) = prepared(&node, &user, None, fields, groups).await?;
     validate::submission(&submission).map_err(|rejection| rejected(&rejection))?;
-    let read = node.control.read_with_history(move |state| {
+    let read = node.live.control.read_with_history(move |state| {
         let selections = submission.groups.iter_mut().map(|group| {
             state.admit(user.id, user.least_isolation, &mut group.spec);
             Selections::of(state, user.id, &group.spec)

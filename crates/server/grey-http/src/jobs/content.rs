@@ -2,10 +2,9 @@
 
 mod files;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::response::Response;
 use files::Files;
 use futures_util::{StreamExt, stream};
@@ -19,12 +18,13 @@ use grey_request::rejected;
 use grey_server::auth::Scope;
 use grey_server::history::records::Records;
 use grey_server::leader::verification::reexecution_name;
-use grey_server::node::Node;
+use grey_server::node::StoredWork;
 use grey_server::problems::unreadable;
 use grey_server::submission::claims;
 use grey_server::views;
 
 use super::filter::{JobFilter, LabelFilter};
+use crate::part::Part;
 use crate::reply::{Refusal, json, value};
 
 /// Re-executions whose content is deleted at the same time.
@@ -36,14 +36,14 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `DELETE /v1/jobs/{id}/content`.
 pub(crate) async fn delete(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let job: JobId = value("id", &id)?;
-    let (info, mut deleted_bytes) = delete_of_job(&node, job).await?;
+    let (info, mut deleted_bytes) = delete_of_job(&stored, job).await?;
     // A re-execution writes the same output.
-    let deleting = stream::iter(reexecutions(&node, job, &info).await?)
-        .map(|other| delete_reexecution(&node, info.tenant, other));
+    let deleting = stream::iter(reexecutions(&stored, job, &info).await?)
+        .map(|other| delete_reexecution(&stored, info.tenant, other));
     let mut deleting = deleting.buffer_unordered(CONCURRENT_DELETIONS);
     while let Some(deleted) = deleting.next().await {
         match deleted {
@@ -56,18 +56,22 @@ pub(crate) async fn delete(
 }
 
 /// Deletes the content of an ended job. Returns its facts, and the bytes for which its tenant was charged.
-pub(super) async fn delete_of_job(node: &Node, job: JobId) -> Result<(JobInfo, u64), Refusal> {
-    let is_live = node.control.find_live(move |state| state.jobs().contains_key(&job).then_some(())).await?;
+pub(super) async fn delete_of_job(stored_work: &StoredWork, job: JobId) -> Result<(JobInfo, u64), Refusal> {
+    let is_live = stored_work
+        .live
+        .control
+        .find_live(move |state| state.jobs().contains_key(&job).then_some(()))
+        .await?;
     if is_live.is_some() {
         return Err(Refusal(rejected(&Rejection::ContentInUse { job, by: job })));
     }
-    let record = views::ended_job(node, job).await?;
+    let record = views::ended_job(stored_work, job).await?;
     let (info, ended_at_ms) = (record.info.clone(), record.ended_at_ms);
-    if node.retention.applied.is_deleted(job) {
+    if stored_work.retention.applied.is_deleted(job) {
         return Ok((info, 0));
     }
-    let flow = views::flow(node, job).await?;
-    let records = node.records.clone();
+    let flow = views::flow(stored_work, job).await?;
+    let records = stored_work.records.clone();
     let inputs = JobInputs::of_job(record.groups.iter().map(|(_, spec)| spec), flow.as_ref());
     let mut listed = Files::default();
     record.groups.iter().flat_map(|(_, spec)| spec.indexes()).for_each(|index| listed.add_list(index));
@@ -78,35 +82,37 @@ pub(super) async fn delete_of_job(node: &Node, job: JobId) -> Result<(JobInfo, u
     let (stored, outputs) =
         grey_node::memory::read_history(move || output_of(&records, job, &record)).await??;
     let stored = stored.plus(inputs.stored());
-    let files = (&inputs, listed.with_listed(node).await?, outputs.with_listed(node).await?);
-    let (_deleting, times) = claims::deleting(node, info.tenant).await;
-    let files = Some(Box::new(files::forget(node, (info.tenant, job), files, times)));
+    let files = (&inputs, listed.with_listed(stored_work).await?, outputs.with_listed(stored_work).await?);
+    let (_deleting, times) = claims::deleting(stored_work, info.tenant).await;
+    let files = Some(Box::new(files::forget(stored_work, (info.tenant, job), files, times)));
     let added = DeleteFields {
         inputs: Some(inputs.blobs().collect()).filter(|inputs: &Vec<_>| !inputs.is_empty()),
         files,
     };
     let deleted_bytes = stored.total();
     let command = DeleteContent { tenant: info.tenant, job, tasks: info.tasks, ended_at_ms, stored, added };
-    node.control.propose(Command::DeleteContent(command)).await?;
+    stored_work.live.control.propose(Command::DeleteContent(command)).await?;
     Ok((info, deleted_bytes))
 }
 
 /// Deletes the content of a re-execution, after stopping it if it has not ended.
 async fn delete_reexecution(
-    node: &Node,
+    stored: &StoredWork,
     tenant: TenantId,
     (job, has_ended): (JobId, bool),
 ) -> Result<(JobInfo, u64), Refusal> {
     if !has_ended {
         // It may have just ended. The deletion below tells.
         drop(
-            node.control
+            stored
+                .live
+                .control
                 .propose(Command::Cancel(Cancel { tenant, target: Target::Job(job), wall_ms: wall_ms() }))
                 .await,
         );
-        node.control.wait_ended(job, None, STOP_TIMEOUT).await;
+        stored.live.control.wait_ended(job, None, STOP_TIMEOUT).await;
     }
-    delete_of_job(node, job).await.map_err(|Refusal(problem)| match problem.code {
+    delete_of_job(stored, job).await.map_err(|Refusal(problem)| match problem.code {
         ErrorCode::NotEnded => {
             let detail = format!(
                 "the job is deleted, but its re-execution {job} has the same files and has not stopped yet"
@@ -122,28 +128,33 @@ async fn delete_reexecution(
 }
 
 /// The job before which all re-executions of a job's tasks were submitted. `None` if no task can have been verified.
-async fn end_of_reexecutions(node: &Node, job: JobId) -> Result<Option<JobId>, Refusal> {
-    let read = node
+async fn end_of_reexecutions(stored: &StoredWork, job: JobId) -> Result<Option<JobId>, Refusal> {
+    let read = stored
+        .live
         .control
         .read_with_history(move |state| (state.last_check_of(job), state.verdicts_of(job).is_some()));
     let (last, has_verdicts) = read.await?;
     if let Some(last) = last {
         return Ok(Some(JobId(last.0.saturating_add(1))));
     }
-    let record = views::ended_job(node, job).await?;
+    let record = views::ended_job(stored, job).await?;
     let may_be_sampled = record.groups.iter().any(|(_, spec)| spec.options.reproducible.is_some());
     Ok((has_verdicts || may_be_sampled).then_some(JobId(u64::MAX)))
 }
 
 /// The jobs of all verifications of a job's tasks, and whether each has ended. The state does not keep them, so their
 /// labels identify them.
-async fn reexecutions(node: &Node, job: JobId, info: &JobInfo) -> Result<Vec<(JobId, bool)>, Refusal> {
-    let (mut found, mut before) = (Vec::new(), end_of_reexecutions(node, job).await?);
+async fn reexecutions(
+    stored: &StoredWork,
+    job: JobId,
+    info: &JobInfo,
+) -> Result<Vec<(JobId, bool)>, Refusal> {
+    let (mut found, mut before) = (Vec::new(), end_of_reexecutions(stored, job).await?);
     while let Some(end) = before.filter(|end| *end > job) {
         let (scope, labels) = (Scope::Only(info.tenant), vec![LabelFilter::of(VERIFIES_LABEL)?]);
         let filter =
             JobFilter { since_ms: 0, scope: scope.into(), name: None, labels, state: None, search: None };
-        let (page, next) = filter.page(node, end, JOBS_READ).await?;
+        let (page, next) = filter.page(stored, end, JOBS_READ).await?;
         for other in &page {
             let task = other.labels.get(VERIFIES_LABEL).and_then(|task| task.parse::<TaskId>().ok());
             // Users can set the label, too.

@@ -12,11 +12,12 @@ use grey_api::{EnvironmentList, PruneRequest};
 use grey_core::{Command, PruneInputs};
 use grey_proof::Digest;
 use grey_server::auth::{self, Principal};
-use grey_server::node::Node;
+use grey_server::node::{Node, StoredWork};
 use grey_server::submission::claims;
 use grey_server::views::environments::{self, Environment, Environments};
 
 use super::content::delete_of_job;
+use crate::part::Part;
 use crate::reply::{Refusal, json, parse, value, whole};
 
 /// The most layers in one entry of the log.
@@ -38,40 +39,42 @@ pub(crate) async fn list(
     Extension(principal): Extension<Principal>,
     Path(name): Path<String>,
 ) -> Result<Response, Refusal> {
-    let (user, _) = auth::submitter_and_suspension(&node.membership(), &principal, Some(&name))?;
-    let found = environments::find(&node, user.id).await?;
+    let (user, _) = auth::submitter_and_suspension(&node.live.membership(), &principal, Some(&name))?;
+    let found = environments::find(&node.stored, user.id).await?;
     let layers = layers_of(found.all.values());
     json(&listed(found.all, &layers))
 }
 
 /// `POST /v1/tenants/{name}/environments/prune`.
 pub(crate) async fn prune(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Extension(principal): Extension<Principal>,
     Path(name): Path<String>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let request: PruneRequest = parse(&whole(body)?, "the selection of environments")?;
     let ids = request.ids.iter().map(|id| value("ids", id)).collect::<Result<BTreeSet<Digest>, Refusal>>()?;
-    let tenant = auth::submitter_and_suspension(&node.membership(), &principal, Some(&name))?.0.id;
-    let Environments { all, builds } = environments::find(&node, tenant).await?;
+    let tenant = auth::submitter_and_suspension(&stored.live.membership(), &principal, Some(&name))?.0.id;
+    let Environments { all, builds } = environments::find(&stored, tenant).await?;
     let (mut pruned, kept): (BTreeMap<_, _>, BTreeMap<_, _>) =
         all.into_iter().partition(|(id, environment)| ids.contains(id) && !environment.status.in_use);
     let shared = layers_of(kept.values());
     let mut layers = layers_of(pruned.values());
     layers.retain(|layer, _| !shared.contains_key(layer));
     for digests in Vec::from_iter(layers.keys().copied()).chunks(LAYERS_PRUNED) {
-        let (_deleting, times) = claims::deleting(&node, tenant).await;
-        digests.iter().for_each(|layer| node.claims.forget(tenant, layer));
-        node.control
+        let (_deleting, times) = claims::deleting(&stored, tenant).await;
+        digests.iter().for_each(|layer| stored.claims.forget(tenant, layer));
+        stored
+            .live
+            .control
             .propose(Command::PruneInputs(PruneInputs { tenant, times, digests: digests.to_vec() }))
             .await?;
     }
     // A job that was submitted meanwhile keeps its layers, and with them their builds.
-    let in_use = environments::inputs_among(&node, tenant, layers.keys().copied().collect()).await?;
+    let in_use = environments::inputs_among(&stored.live, tenant, layers.keys().copied().collect()).await?;
     layers.retain(|layer, _| !in_use.contains_key(layer));
     for job in Vec::from_iter(layers.keys().filter_map(|layer| builds.get(layer)).flatten().copied()) {
-        delete_of_job(&node, job).await?;
+        delete_of_job(&stored, job).await?;
     }
     pruned.retain(|id, _| layers.contains_key(id));
     json(&listed(pruned, &layers))

@@ -17,7 +17,7 @@ use grey_api::{ErrorCode, Problem};
 use grey_core::{Event as CoreEvent, EventKind, JobId, TenantId};
 use grey_replica::Replica;
 use grey_server::auth::{Principal, Scope, Visible};
-use grey_server::node::{ActivityGuard, Node};
+use grey_server::node::{ActivityGuard, LiveState, Monitoring, Node, StoredWork};
 use grey_server::threads::{EventId, event_message};
 use grey_server::views;
 
@@ -53,15 +53,15 @@ async fn place(node: &Node, headers: &HeaderMap) -> Result<Option<Place>, Refusa
     let Some(after) = headers.get(LAST_EVENT_ID) else { return Ok(None) };
     let after: EventId = value("Last-Event-ID", after.to_str().unwrap_or_default())?;
     // This server may have become the leader a moment ago, and must have applied the entry of the event.
-    let applied = node.control.read_linearizable(|replica| replica.state().applied_index()).await?;
+    let applied = node.live.control.read_linearizable(|replica| replica.state().applied_index()).await?;
     if after.index > applied {
         let detail = format!("`Last-Event-ID` is {after}, and the cluster's last entry is {applied}");
         let problem = Problem::new(ErrorCode::InvalidRequest, detail).field("Last-Event-ID");
         return Err(Refusal(problem.hint("leave the header out to follow from now on")));
     }
-    Ok(Some(match node.events.resume(after) {
+    Ok(Some(match node.monitoring.events.resume(after) {
         Some(reader) => Place { reader, has_gap: false },
-        None => Place { reader: node.events.now(), has_gap: true },
+        None => Place { reader: node.monitoring.events.now(), has_gap: true },
     }))
 }
 
@@ -75,17 +75,17 @@ enum Topic {
 
 /// The tenant of a job of which this server has applied an event. The read is local, because a stream continues after its
 /// server has stopped leading.
-async fn tenant_of(node: &Node, job: JobId) -> Result<Option<TenantId>, Problem> {
+async fn tenant_of(stored: &StoredWork, job: JobId) -> Result<Option<TenantId>, Problem> {
     let read = move |replica: &Replica| {
         let state = replica.state();
         (state.jobs().get(&job).map(|job| job.info.tenant), state.applied_index())
     };
-    match node.control.read_local(read).await? {
+    match stored.live.control.read_local(read).await? {
         (Some(tenant), _) => Ok(Some(tenant)),
         (None, index) => {
-            node.control.wait_for_history(index).await?;
-            node.control.wait_for_missing_history().await?;
-            views::tenant_of_ended_job(node, job)
+            stored.live.control.wait_for_history(index).await?;
+            stored.live.control.wait_for_missing_history().await?;
+            views::tenant_of_ended_job(stored, job)
         }
     }
 }
@@ -104,7 +104,7 @@ struct Listener {
 
 impl Listener {
     fn new(node: &Arc<Node>, topic: Topic, reader: u64) -> Listener {
-        let (node, open) = (node.clone(), node.activity.enter());
+        let (node, open) = (node.clone(), node.monitoring.activity.enter());
         Listener { node, topic, reader, read: VecDeque::new(), has_ended: false, _open: open }
     }
 
@@ -117,7 +117,7 @@ impl Listener {
         };
         let is_covered = match known.get(&event.job) {
             Some(is_covered) => *is_covered,
-            None => tenant_of(&self.node, event.job).await?.is_some_and(|tenant| scope.has(tenant)),
+            None => tenant_of(&self.node.stored, event.job).await?.is_some_and(|tenant| scope.has(tenant)),
         };
         if matches!(event.kind, EventKind::Ended(_)) || known.len() >= JOBS_KNOWN {
             known.remove(&event.job);
@@ -144,8 +144,8 @@ impl Listener {
             if self.has_ended {
                 return None;
             }
-            self.node.events.wait(self.reader).await;
-            let news = self.node.events.read(&mut self.reader, EVENTS_READ);
+            self.node.monitoring.events.wait(self.reader).await;
+            let news = self.node.monitoring.events.read(&mut self.reader, EVENTS_READ);
             let before = self.reader.saturating_sub(news.events.len() as u64);
             self.read.extend(news.events);
             if news.missed > 0 {
@@ -158,14 +158,14 @@ impl Listener {
     async fn after_gap(&mut self, before: u64, missed: u64) -> Option<Event> {
         if let Topic::Job(job) = self.topic {
             // After an error the client reconnects, and gets the status for the same gap.
-            let status = views::job(&self.node, job).await.ok()?;
+            let status = views::job(&self.node.stored, job).await.ok()?;
             let has_rest = self.read.iter().any(|(_, event)| is_news(event, job));
-            if status.ended && !has_rest && !has_news(&self.node, self.reader, job) {
+            if status.ended && !has_rest && !has_news(&self.node.monitoring, self.reader, job) {
                 self.has_ended = true;
-                return Some(event("job", self.node.events.id_before(before), &status));
+                return Some(event("job", self.node.monitoring.events.id_before(before), &status));
             }
         }
-        Some(lagged(&self.node, before, Some(missed)))
+        Some(lagged(&self.node.monitoring, before, Some(missed)))
     }
 
     fn stream(self) -> impl Stream<Item = Sent> {
@@ -177,29 +177,29 @@ impl Listener {
 }
 
 /// Says that events before a reader's place are missing. `missed` is their number, if it is known.
-fn lagged(node: &Node, reader: u64, missed: Option<u64>) -> Event {
-    event("lagged", node.events.id_before(reader), &serde_json::json!({ "missed": missed }))
+fn lagged(monitoring: &Monitoring, reader: u64, missed: Option<u64>) -> Event {
+    event("lagged", monitoring.events.id_before(reader), &serde_json::json!({ "missed": missed }))
 }
 
 /// Resolves when this server has had no leader for longer than an election takes. A server that is blocked or cut off
 /// applies no entries, so its streams would stay silent while the cluster works.
-async fn until_cut_off(node: Arc<Node>) {
+async fn until_cut_off(live: Arc<LiveState>) {
     let mut checks_without_leader = 0;
     while checks_without_leader < CHECKS_WITHOUT_LEADER {
         tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
-        let leads = node.leads();
+        let leads = live.leads();
         let follows = |replica: &Replica| replica.leader() != 0 && !replica.is_leader_silent();
-        let has_leader = leads || node.control.read_local(follows).await.unwrap_or(false);
+        let has_leader = leads || live.control.read_local(follows).await.unwrap_or(false);
         checks_without_leader = if has_leader { 0 } else { checks_without_leader + 1 };
     }
 }
 
 fn response(
-    node: &Arc<Node>,
+    live: &Arc<LiveState>,
     events: impl Stream<Item = Sent> + Send + 'static,
     session: Session,
 ) -> Response {
-    let events = events.take_until(session.over()).take_until(until_cut_off(node.clone()));
+    let events = events.take_until(session.over()).take_until(until_cut_off(live.clone()));
     Sse::new(events).keep_alive(KeepAlive::default()).into_response()
 }
 
@@ -211,10 +211,11 @@ pub(crate) async fn all(
 ) -> Result<Response, Refusal> {
     let session = Session::open(&node, principal.clone()).await?;
     let place = place(&node, &headers).await?;
-    let Place { reader, has_gap } = place.unwrap_or(Place { reader: node.events.now(), has_gap: false });
-    let gap = has_gap.then(|| Ok(lagged(&node, reader, None)));
+    let Place { reader, has_gap } =
+        place.unwrap_or(Place { reader: node.monitoring.events.now(), has_gap: false });
+    let gap = has_gap.then(|| Ok(lagged(&node.monitoring, reader, None)));
     let topic = Topic::Scope { scope: principal.visible(), known: BTreeMap::new() };
-    Ok(response(&node, stream::iter(gap).chain(Listener::new(&node, topic, reader).stream()), session))
+    Ok(response(&node.live, stream::iter(gap).chain(Listener::new(&node, topic, reader).stream()), session))
 }
 
 /// `GET /v1/jobs/{id}/events`: the job's status, then its events. A client that reconnects gets the events after its
@@ -229,11 +230,11 @@ pub(crate) async fn of_job(
     let session = Session::open(&node, principal).await?;
     let resumed = place(&node, &headers).await?;
     // The status may already show the first events after this place.
-    let reader = resumed.as_ref().map_or_else(|| node.events.now(), |place| place.reader);
-    let status = views::job(&node, id).await?;
+    let reader = resumed.as_ref().map_or_else(|| node.monitoring.events.now(), |place| place.reader);
+    let status = views::job(&node.stored, id).await?;
     let is_continued = resumed.as_ref().is_some_and(|place| !place.has_gap);
-    let first = (!is_continued).then(|| Ok(event("job", node.events.id_before(reader), &status)));
-    if status.ended && !has_news(&node, reader, id) {
+    let first = (!is_continued).then(|| Ok(event("job", node.monitoring.events.id_before(reader), &status)));
+    if status.ended && !has_news(&node.monitoring, reader, id) {
         return Ok(match first {
             Some(first) => Sse::new(stream::iter([first])).into_response(),
             // Clients reconnect at the end of a stream until they get this status.
@@ -241,7 +242,7 @@ pub(crate) async fn of_job(
         });
     }
     let events = Listener::new(&node, Topic::Job(id), reader).stream();
-    Ok(response(&node, stream::iter(first).chain(events), session))
+    Ok(response(&node.live, stream::iter(first).chain(events), session))
 }
 
 /// Whether an event belongs to a job's stream. Verdicts do not count: they can follow the job's end.
@@ -250,9 +251,9 @@ fn is_news(event: &CoreEvent, job: JobId) -> bool {
 }
 
 /// Whether there are events of a job after a reader's place.
-fn has_news(node: &Node, mut reader: u64, job: JobId) -> bool {
+fn has_news(monitoring: &Monitoring, mut reader: u64, job: JobId) -> bool {
     loop {
-        let news = node.events.read(&mut reader, EVENTS_READ);
+        let news = monitoring.events.read(&mut reader, EVENTS_READ);
         if news.events.iter().any(|(_, event)| is_news(event, job)) {
             return true;
         }

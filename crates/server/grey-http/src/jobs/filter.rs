@@ -6,7 +6,7 @@ use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{Counts, JobId, JobInfo, TaskSpec, limits};
 use grey_server::auth::Visible;
 use grey_server::history::records::Records;
-use grey_server::node::Node;
+use grey_server::node::StoredWork;
 use grey_server::problems::unreadable;
 use grey_server::views::{Produced, job_command, job_state, job_status};
 
@@ -99,13 +99,14 @@ impl JobFilter {
     /// be empty and have a next one, because the number of checked jobs is limited.
     pub(crate) async fn page(
         self,
-        node: &Node,
+        stored: &StoredWork,
         before: JobId,
         limit: usize,
     ) -> Result<(Vec<JobStatus>, Option<JobId>), Problem> {
         let filter = Arc::new(self);
         let of_live = filter.clone();
-        let (mut found, live_until): (Vec<Found>, _) = node
+        let (mut found, live_until): (Vec<Found>, _) = stored
+            .live
             .control
             .read_with_history(move |state| {
                 let (mut found, mut last) = (Vec::new(), None);
@@ -122,8 +123,8 @@ impl JobFilter {
                 (found, None)
             })
             .await?;
-        node.control.wait_for_missing_history().await?;
-        let (records, of_ended) = (node.records.clone(), filter.clone());
+        stored.live.control.wait_for_missing_history().await?;
+        let (records, of_ended) = (stored.records.clone(), filter.clone());
         // The records are read from the disk.
         let read = grey_node::memory::read_history(move || of_ended.ended(&records, before, limit)).await?;
         let (ended, ended_until) = read?;
@@ -137,8 +138,8 @@ impl JobFilter {
         found.truncate(limit);
         let next = if is_more { found.last().map(|(id, ..)| *id) } else { until };
         let jobs = found.into_iter();
-        let jobs =
-            jobs.map(|(id, info, counts, ended, output)| job_status(node, id, &info, &counts, ended, output));
+        let jobs = jobs
+            .map(|(id, info, counts, ended, output)| job_status(stored, id, &info, &counts, ended, output));
         Ok((jobs.collect(), next))
     }
 

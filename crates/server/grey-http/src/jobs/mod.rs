@@ -34,7 +34,7 @@ use grey_core::{
 use grey_node::clock::wall_ms;
 use grey_server::auth::{Principal, Scope};
 use grey_server::history::reports::LastReport;
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node, StoredWork};
 use grey_server::submission::outputs::note_shown;
 use grey_server::views::task_item::TaskItems;
 use grey_server::views::{task_filter, verdicts, webhook};
@@ -42,6 +42,7 @@ use grey_server::{auth, views};
 
 use super::query::{Parameters, page, wait};
 use super::reply::{Refusal, json, parse, value, whole};
+use crate::part::Part;
 
 /// `GET /v1/jobs`.
 pub(crate) async fn list(
@@ -56,14 +57,14 @@ pub(crate) async fn list(
     let limit = page(&query)?;
     let named = query.get("tenant").map(String::as_str);
     let scope = match named {
-        Some(_) => auth::listed(&node.membership(), &principal, named)?.into(),
+        Some(_) => auth::listed(&node.live.membership(), &principal, named)?.into(),
         None => principal.visible(),
     };
     let state = query.get("state").map(|state| one_of("state", state, JobState::ALL)).transpose()?;
     let search = query.get("search").map(|text| TextFilter::of(text)).transpose()?;
     let since_ms = query.get("since_ms").map(|text| value("since_ms", text)).transpose()?.unwrap_or(0);
     let filter = JobFilter { scope, name: query.get("name").cloned(), labels, state, search, since_ms };
-    let (jobs, next) = filter.page(&node, before.unwrap_or(JobId(u64::MAX)), limit).await?;
+    let (jobs, next) = filter.page(&node.stored, before.unwrap_or(JobId(u64::MAX)), limit).await?;
     json(&JobList { jobs, next: next.map(|job| job.to_string()) })
 }
 
@@ -84,19 +85,19 @@ pub(crate) async fn show(
 ) -> Result<Response, Refusal> {
     let id: JobId = value("id", &id)?;
     if let Some(longest) = wait(&query)? {
-        views::job(&node, id).await?;
+        views::job(&node.stored, id).await?;
         let _waiter = node.waiters.enter(id);
-        node.control.wait_ended(id, None, longest).await;
+        node.live.control.wait_ended(id, None, longest).await;
     }
-    let mut status = views::job(&node, id).await?;
-    status.verification = verdicts::of_job(&node, id).await?;
-    status.webhook = webhook::of_job(&node, id, &status).await?;
+    let mut status = views::job(&node.stored, id).await?;
+    status.verification = verdicts::of_job(&node.live, id).await?;
+    status.webhook = webhook::of_job(&node.stored, id, &status).await?;
     json(&status)
 }
 
 /// `GET /v1/jobs/{id}/tasks`.
 pub(crate) async fn tasks(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
     Query(query): Query<Parameters>,
@@ -106,14 +107,14 @@ pub(crate) async fn tasks(
     let limit = page(&query)?;
     let state = task_state(&query)?;
     let (found, next) = match state {
-        Some(state) => task_filter::page(&node, id, from, limit, state).await?,
+        Some(state) => task_filter::page(&stored, id, from, limit, state).await?,
         None => {
-            let mut found = views::facts_of_job(&node, id, from, limit + 1).await?;
+            let mut found = views::facts_of_job(&stored, id, from, limit + 1).await?;
             let next = if found.len() > limit { found.pop().map(|facts| facts.task) } else { None };
             (found, next)
         }
     };
-    task_page(&node, principal.scope(), &found, next, state).await
+    task_page(&stored, principal.scope(), &found, next, state).await
 }
 
 /// `GET /v1/jobs/{id}/waiting`.
@@ -122,10 +123,10 @@ pub(crate) async fn waiting(
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let id: JobId = value("id", &id)?;
-    let ranges = node.control.find_live(move |state| views::waiting_ranges(state, id)).await?;
+    let ranges = node.live.control.find_live(move |state| views::waiting_ranges(state, id)).await?;
     if ranges.is_none() {
         // This fails if the job is unknown.
-        views::job(&node, id).await?;
+        views::job(&node.stored, id).await?;
     }
     let [tasks, stopping] = ranges.unwrap_or_default().map(|ranges| ranges.iter().map(range_text).collect());
     json(&WaitingTasks { tasks, stopping })
@@ -153,7 +154,7 @@ pub(super) fn listed_bytes(status: &TaskStatus) -> usize {
 
 /// A page of tasks, and the first task of the next page.
 pub(crate) async fn task_page(
-    node: &Node,
+    stored: &StoredWork,
     scope: Scope,
     found: &[views::TaskFacts],
     next: Option<TaskId>,
@@ -166,17 +167,17 @@ pub(crate) async fn task_page(
             next = Some(facts.task);
             break;
         }
-        let (mut status, attempt) = views::status_and_attempt(node, facts, &mut reports)?;
+        let (mut status, attempt) = views::status_and_attempt(stored, facts, &mut reports)?;
         if let Some(attempt) = attempt {
-            note_shown(node, scope.of_listed(facts.info.tenant), facts.task, &attempt);
+            note_shown(stored, scope.of_listed(facts.info.tenant), facts.task, &attempt);
         }
         if state.is_none_or(|state| status.state == state) {
-            status.item = items.of(node, facts).await;
+            status.item = items.of(stored, facts).await;
             bytes += listed_bytes(&status);
             tasks.push(status);
         }
     }
-    views::add_running_times(node, &mut tasks).await?;
+    views::add_running_times(stored, &mut tasks).await?;
     json(&TaskList { tasks, next: next.map(|task| task.to_string()) })
 }
 
@@ -187,24 +188,25 @@ pub(crate) async fn cancel(
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let id: JobId = value("id", &id)?;
-    let live = node.control.find_live(move |state| state.jobs().get(&id).map(|job| job.info.tenant)).await?;
+    let live =
+        node.live.control.find_live(move |state| state.jobs().get(&id).map(|job| job.info.tenant)).await?;
     let Some(tenant) = live else {
-        let job = views::job(&node, id).await?;
+        let job = views::job(&node.stored, id).await?;
         let already_ended = u64::from(job.tasks);
         return json(&CancelResponse { cancelled: 0, already_ended });
     };
-    propose_cancel(&node, cancel_command(&node, &principal, tenant, Target::Job(id))).await
+    propose_cancel(&node.live, cancel_command(&node.live, &principal, tenant, Target::Job(id))).await
 }
 
 /// A cancel that records its sender, if the cluster can.
 pub(crate) fn cancel_command(
-    node: &Node,
+    live: &LiveState,
     principal: &Principal,
     tenant: TenantId,
     target: Target,
 ) -> Command {
     let cancel = Cancel { tenant, target, wall_ms: wall_ms() };
-    Command::CancelBy(CancelBy { cancel, by: grey_server::submission::ownership::canceller(node, principal) })
+    Command::CancelBy(CancelBy { cancel, by: grey_server::submission::ownership::canceller(live, principal) })
 }
 
 /// `POST /v1/jobs/{id}/timeout`.
@@ -215,13 +217,14 @@ pub(crate) async fn timeout(
 ) -> Result<Response, Refusal> {
     let id: JobId = value("id", &id)?;
     let request = parse(&whole(body)?, "the timeout")?;
-    let live = node.control.find_live(move |state| state.jobs().get(&id).map(|job| job.info.tenant)).await?;
+    let live =
+        node.live.control.find_live(move |state| state.jobs().get(&id).map(|job| job.info.tenant)).await?;
     let Some(tenant) = live else {
         // This fails if the job is unknown. Otherwise the job has ended.
-        views::job(&node, id).await?;
+        views::job(&node.stored, id).await?;
         return Err(has_ended("job", id));
     };
-    change_timeout(&node, tenant, Target::Job(id), request).await
+    change_timeout(&node.live, tenant, Target::Job(id), request).await
 }
 
 pub(crate) fn has_ended(what: &str, id: impl core::fmt::Display) -> Refusal {
@@ -233,13 +236,13 @@ pub(crate) fn has_ended(what: &str, id: impl core::fmt::Display) -> Refusal {
 
 /// Proposes a new timeout.
 pub(crate) async fn change_timeout(
-    node: &Node,
+    live: &LiveState,
     tenant: TenantId,
     target: Target,
     request: TimeoutRequest,
 ) -> Result<Response, Refusal> {
     let timeout_ms = request.timeout_ms;
-    match node.control.propose(Command::ChangeTimeout(ChangeTimeout { tenant, target, timeout_ms })).await {
+    match live.control.propose(Command::ChangeTimeout(ChangeTimeout { tenant, target, timeout_ms })).await {
         Ok(Answer::TimeoutChanged { tasks }) => json(&TimeoutChanged { tasks, timeout_ms }),
         Ok(other) => Err(Refusal(Problem::new(ErrorCode::Internal, format!("unexpected answer {other:?}")))),
         // The target was live a moment ago, so it has ended.
@@ -252,8 +255,8 @@ pub(crate) async fn change_timeout(
 }
 
 /// Proposes a cancel. A target that has ended in the meantime is no error.
-pub(crate) async fn propose_cancel(node: &Node, command: Command) -> Result<Response, Refusal> {
-    match node.control.propose(command).await {
+pub(crate) async fn propose_cancel(live: &LiveState, command: Command) -> Result<Response, Refusal> {
+    match live.control.propose(command).await {
         Ok(Answer::Cancelled { cancelled, already_ended }) => {
             json(&CancelResponse { cancelled, already_ended })
         }

@@ -59,7 +59,7 @@ pub(crate) async fn show(
     let from = query.get("from").map(|text| value("from", text)).transpose()?.unwrap_or(JobId(0));
     let only_others = query.get("others").map(|text| value("others", text)).transpose()?.unwrap_or(false);
     let own = principal.visible();
-    let page = node.control.read_linearizable(move |replica| {
+    let page = node.live.control.read_linearizable(move |replica| {
         let state = replica.state();
         let mut page = Queue { jobs: Vec::new(), next: None };
         let mut tasks = 0;

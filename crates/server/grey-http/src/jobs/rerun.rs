@@ -14,7 +14,7 @@ use grey_core::{
 use grey_node::clock::wall_ms;
 use grey_proof::Digest;
 use grey_server::auth::{Principal, Scope};
-use grey_server::node::Node;
+use grey_server::node::{Node, StoredWork};
 use grey_server::problems::unreadable;
 use grey_server::submission::flow::Form;
 use grey_server::submission::rerun_spec::for_single_rerun;
@@ -41,16 +41,16 @@ pub(crate) async fn rerun(
     let id: JobId = value("id", &id)?;
     let which = Which::of(&query)?;
     let unplaceable = unplaceable(&headers)?;
-    let job = views::job(&node, id).await?;
+    let job = views::job(&node.stored, id).await?;
     let selected = match &which {
         Which::All => None,
-        which => Some(Selected::of(&node, id, &job, which).await?),
+        which => Some(Selected::of(&node.stored, id, &job, which).await?),
     };
     let mut selection: Vec<&str> = query.iter().flat_map(|(name, value)| [name.as_str(), value]).collect();
     selection.sort_unstable();
     let body = format!("{id} {}", selection.join(" "));
     let named = matches!(principal.scope(), Scope::All).then_some(job.tenant.as_str());
-    let submitter = keyed_submitter(&node, &principal, named, given_key(&headers)?).await?;
+    let submitter = keyed_submitter(&node.live, &principal, named, given_key(&headers)?).await?;
     let key = key(&headers, &job.tenant, &job.name, body.trim_end().as_bytes())?;
     let submit = async |again: Result<Again, Refusal>| {
         let (info, groups, flow) = again?;
@@ -65,15 +65,17 @@ pub(crate) async fn rerun(
             wall_ms: wall_ms(),
             within_quota: false,
         };
-        run_as::stamp_rerun(&submitter, &mut submission, ownership::owns_job(&node, &principal, &job))?;
+        run_as::stamp_rerun(&submitter, &mut submission, ownership::owns_job(&node.live, &principal, &job))?;
         propose(&node, submitter.scope, submission, &[], Some(id), unplaceable).await.map_err(Refusal)
     };
     let proposed = match &selected {
-        None => submit(whole(&node, id).await).await,
-        Some(selected) if selected.keeps_arrays => submit(selected.again(&node, Form::Parts).await).await,
-        Some(selected) => match submit(selected.again(&node, Form::Alone).await).await {
+        None => submit(whole(&node.stored, id).await).await,
+        Some(selected) if selected.keeps_arrays => {
+            submit(selected.again(&node.stored, Form::Parts).await).await
+        }
+        Some(selected) => match submit(selected.again(&node.stored, Form::Alone).await).await {
             Err(Refusal(problem)) if is_too_long(&problem) => {
-                submit(selected.again(&node, Form::Parts).await).await
+                submit(selected.again(&node.stored, Form::Parts).await).await
             }
             other => other,
         },
@@ -96,15 +98,15 @@ pub(crate) async fn rerun(
         job.user.clone(),
         submitter.run_as.as_ref().map(views::mapped_user),
     ));
-    created(&node, &headers, (new, level))
+    created(&node.monitoring, &headers, (new, level))
 }
 
 type Again = (Arc<JobInfo>, Vec<GroupSubmission>, FlowSubmission);
 
 /// The whole job as it was submitted: arrays stay arrays.
-async fn whole(node: &Node, id: JobId) -> Result<Again, Refusal> {
-    let (info, groups) = views::groups(node, id).await?;
-    let flow = views::flow(node, id).await?;
+async fn whole(stored: &StoredWork, id: JobId) -> Result<Again, Refusal> {
+    let (info, groups) = views::groups(stored, id).await?;
+    let flow = views::flow(stored, id).await?;
     let ranges: Vec<TaskRange> = groups.iter().map(|(tasks, _)| *tasks).collect();
     let grows = |task| {
         let stage = flow.as_ref().and_then(|flow| flow.stage_of(task));
@@ -139,8 +141,8 @@ struct Selected {
 }
 
 impl Selected {
-    async fn of(node: &Node, id: JobId, job: &JobStatus, which: &Which) -> Result<Selected, Refusal> {
-        let mut flow = views::flow(node, id).await?;
+    async fn of(stored: &StoredWork, id: JobId, job: &JobStatus, which: &Which) -> Result<Selected, Refusal> {
+        let mut flow = views::flow(stored, id).await?;
         // `flow::again` takes the stages that do not run again for finished.
         let has_dependencies = flow.iter().flat_map(|flow| &flow.stages).any(|stage| !stage.after.is_empty());
         if has_dependencies && !job.ended {
@@ -152,10 +154,10 @@ impl Selected {
             );
             return Err(Refusal(problem.hint(format!("`grey job wait {id}` waits for it"))));
         }
-        let (_, groups) = views::groups(node, id).await?;
+        let (_, groups) = views::groups(stored, id).await?;
         let keeps_arrays = groups.iter().any(|(_, spec)| spec.options.links.is_some());
-        let selected = select(node, id, job, which).await?;
-        let record = node.records.flow(id).map_err(|error| unreadable(&error))?;
+        let selected = select(stored, id, job, which).await?;
+        let record = stored.records.flow(id).map_err(|error| unreadable(&error))?;
         let earlier = Earlier { id, groups: &groups, record: record.as_ref(), selected: &selected };
         let takes_partial = matches!(which, Which::Failed);
         if !takes_partial {
@@ -166,13 +168,13 @@ impl Selected {
         Ok(Selected { id, flow, keeps_arrays, notes, omitted, tasks: tasks.unwrap_or(selected) })
     }
 
-    async fn again(&self, node: &Node, form: Form) -> Result<Again, Refusal> {
+    async fn again(&self, stored: &StoredWork, form: Form) -> Result<Again, Refusal> {
         let mut groups = Groups { id: self.id, submitted: Vec::new(), firsts: Vec::new(), size_bytes: 0 };
         match form {
-            Form::Alone => self.add_alone(node, &mut groups).await?,
-            Form::Parts => self.add_parts(node, &mut groups).await?,
+            Form::Alone => self.add_alone(stored, &mut groups).await?,
+            Form::Parts => self.add_parts(stored, &mut groups).await?,
         }
-        let head = views::facts(node, views::tasks_of_job(node, self.id).await?.0.first).await?;
+        let head = views::facts(stored, views::tasks_of_job(stored, self.id).await?.0.first).await?;
         if let Some(first) = groups.submitted.first_mut() {
             first.spec = first.spec.for_rerun(&head.spec.job_settings().for_rerun());
         }
@@ -184,7 +186,7 @@ impl Selected {
         Ok((head.info, groups.submitted, flow.unwrap_or_default()))
     }
 
-    async fn add_alone(&self, node: &Node, groups: &mut Groups) -> Result<(), Refusal> {
+    async fn add_alone(&self, stored: &StoredWork, groups: &mut Groups) -> Result<(), Refusal> {
         let limit = limits::BATCH_TASKS as u64;
         if count(&self.tasks) > limit {
             let detail = format!("the request selects more than {limit} tasks of {}", self.id);
@@ -192,16 +194,16 @@ impl Selected {
         }
         let tasks: Vec<_> = self.tasks.iter().flat_map(|range| range.tasks()).collect();
         for page in tasks.chunks(PAGE_TASKS as usize) {
-            for facts in &views::facts_of_tasks(node, self.id, page.to_vec()).await? {
-                let spec = for_single_rerun(node, facts, self.flow.as_ref()).await?;
+            for facts in &views::facts_of_tasks(stored, self.id, page.to_vec()).await? {
+                let spec = for_single_rerun(stored, facts, self.flow.as_ref()).await?;
                 groups.add(facts.task, GroupSubmission { spec, count: 1 })?;
             }
         }
         Ok(())
     }
 
-    async fn add_parts(&self, node: &Node, groups: &mut Groups) -> Result<(), Refusal> {
-        for (array, spec) in views::groups(node, self.id).await?.1 {
+    async fn add_parts(&self, stored: &StoredWork, groups: &mut Groups) -> Result<(), Refusal> {
+        for (array, spec) in views::groups(stored, self.id).await?.1 {
             let later =
                 self.tasks.iter().skip(self.tasks.partition_point(|range| range.end() <= array.first));
             let within = later.take_while(|range| range.first < array.end());

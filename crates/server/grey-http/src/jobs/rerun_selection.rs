@@ -6,7 +6,7 @@ use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{JobId, TaskId, TaskRange};
 use grey_request::ranges;
 use grey_server::history::reports::LastReport;
-use grey_server::node::Node;
+use grey_server::node::StoredWork;
 use grey_server::views::task_filter;
 use grey_server::{task_ranges, views};
 
@@ -40,7 +40,7 @@ impl Which {
     /// The tasks of a job that may run again, from `from` on, and the task at which the next page begins.
     async fn page(
         &self,
-        node: &Node,
+        stored: &StoredWork,
         job: TaskRange,
         from: TaskId,
     ) -> Result<(Vec<TaskId>, TaskId), Problem> {
@@ -53,7 +53,7 @@ impl Which {
         }
         let left = u32::try_from(job.end().0.saturating_sub(from.0)).unwrap_or(u32::MAX);
         let part = TaskRange { first: from, count: left.min(PAGE_TASKS) };
-        Ok((task_filter::candidates(node, part, "failed").await?, part.end()))
+        Ok((task_filter::candidates(stored, part, "failed").await?, part.end()))
     }
 
     /// Whether a task of a page runs again. Named tasks must have ended, with any result.
@@ -69,19 +69,19 @@ impl Which {
 
 /// The ascending ranges of the tasks that run again. There is at least 1.
 pub(crate) async fn select(
-    node: &Node,
+    stored: &StoredWork,
     id: JobId,
     job: &JobStatus,
     which: &Which,
 ) -> Result<Vec<TaskRange>, Refusal> {
     // In an ended job, each task that has not succeeded has failed or was cancelled. The search for successes can miss
     // some of tasks with very many attempts, which the counts reveal.
-    let mut selected = scan(node, id, which, !job.ended).await?;
+    let mut selected = scan(stored, id, which, !job.ended).await?;
     if job.ended
         && matches!(which, Which::Failed)
         && count(&selected) != job.counts.failed + job.counts.cancelled
     {
-        selected = scan(node, id, which, true).await?;
+        selected = scan(stored, id, which, true).await?;
     }
     if let Which::Only(ranges) = which {
         let (named, found) = (count(ranges), count(&selected));
@@ -103,15 +103,20 @@ pub(crate) async fn select(
 }
 
 /// Joins the selected tasks to ranges. `reads_states` checks each candidate, which costs a read of its record.
-async fn scan(node: &Node, id: JobId, which: &Which, reads_states: bool) -> Result<Vec<TaskRange>, Refusal> {
-    let (ids, _) = views::TaskIds::of(node, id).await?;
+async fn scan(
+    stored: &StoredWork,
+    id: JobId,
+    which: &Which,
+    reads_states: bool,
+) -> Result<Vec<TaskRange>, Refusal> {
+    let (ids, _) = views::TaskIds::of(stored, id).await?;
     let (mut selected, mut reports, mut from) = (Vec::<TaskRange>::new(), LastReport::default(), TaskId(0));
     while let Some(tasks) = ids.starting_at(from).next() {
         let mut page;
-        (page, from) = which.page(node, tasks, tasks.first).await?;
+        (page, from) = which.page(stored, tasks, tasks.first).await?;
         if reads_states && !page.is_empty() {
-            for facts in &views::facts_of_tasks(node, id, std::mem::take(&mut page)).await? {
-                if which.takes(facts.task, &views::task_status(node, facts, &mut reports)?.state)? {
+            for facts in &views::facts_of_tasks(stored, id, std::mem::take(&mut page)).await? {
+                if which.takes(facts.task, &views::task_status(stored, facts, &mut reports)?.state)? {
                     page.push(facts.task);
                 }
             }

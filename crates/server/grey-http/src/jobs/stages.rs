@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use grey_api::{JobStages, StageStatus};
 use grey_core::{Broken, Flow, JobId, Stage, StageProgress, TaskId};
-use grey_server::node::Node;
+use grey_server::node::{Node, StoredWork};
 use grey_server::problems::unreadable;
 use grey_server::views;
 use grey_server::views::task_filter;
@@ -56,7 +56,7 @@ fn ended(stage: &Stage, name: String, broken: Option<Broken>) -> StageStatus {
 /// `GET /v1/jobs/{id}/stages`.
 pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) -> Result<Response, Refusal> {
     let id: JobId = value("id", &id)?;
-    let found = node.control.find_live(move |state| {
+    let found = node.live.control.find_live(move |state| {
         state.jobs().get(&id)?;
         let stages = state.flow(id).map_or(&[][..], |flow: &Arc<Flow>| flow.stages.as_slice());
         let status = |stage: &Arc<Stage>| {
@@ -67,10 +67,10 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) 
         Some(stages.iter().map(status).collect::<Vec<_>>())
     });
     if let Some(stages) = found.await? {
-        return json(&JobStages { stages: with_cancelled(&node, id, stages).await? });
+        return json(&JobStages { stages: with_cancelled(&node.stored, id, stages).await? });
     }
-    let record = views::ended_job(&node, id).await?;
-    let flow = node.records.flow(id).map_err(|error| unreadable(&error))?;
+    let record = views::ended_job(&node.stored, id).await?;
+    let flow = node.stored.records.flow(id).map_err(|error| unreadable(&error))?;
     let mut stages = Vec::new();
     if let Some(kept) = flow {
         for (number, stage) in kept.flow.stages.iter().enumerate() {
@@ -78,19 +78,19 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) 
             stages.push(ended(stage, name, kept.broken.get(number).copied().flatten()));
         }
     }
-    json(&JobStages { stages: with_cancelled(&node, id, stages).await? })
+    json(&JobStages { stages: with_cancelled(&node.stored, id, stages).await? })
 }
 
 /// Marks the stages as `cancelled` that have no failed task. The state of a flow does not tell a failure from a cancel.
 async fn with_cancelled(
-    node: &Node,
+    stored: &StoredWork,
     job: JobId,
     mut stages: Vec<StageStatus>,
 ) -> Result<Vec<StageStatus>, Refusal> {
     if stages.iter().all(|stage| stage.state != "failed") {
         return Ok(stages);
     }
-    let (_, counts) = views::tasks_of_job(node, job).await?;
+    let (_, counts) = views::tasks_of_job(stored, job).await?;
     if counts.cancelled == 0 {
         return Ok(stages);
     }
@@ -99,7 +99,7 @@ async fn with_cancelled(
     for stage in stages.iter_mut().filter(|stage| stage.state == "failed") {
         let first: TaskId = value("first_task", &stage.first_task)?;
         if searched.is_none_or(|searched| searched < first) && begun.elapsed() < SEARCH_TIME {
-            let (found, next) = task_filter::page(node, job, first, 1, "failed").await?;
+            let (found, next) = task_filter::page(stored, job, first, 1, "failed").await?;
             searched = found.first().map(|facts| facts.task).or(next).or(Some(TaskId(u64::MAX)));
         }
         if searched.is_some_and(|searched| searched.0 >= first.0.saturating_add(stage.tasks)) {

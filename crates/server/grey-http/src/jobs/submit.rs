@@ -18,7 +18,7 @@ use grey_replica::Replica;
 use grey_request::{JobFields, TaskGroup, TenantSettings, listed, push, submission};
 use grey_server::auth;
 use grey_server::auth::{Principal, Submitter};
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Monitoring, Node};
 use grey_server::submission::{Unplaceable, submit, trace_job};
 
 use crate::reply::{Refusal, json, parse, whole, with_level};
@@ -37,9 +37,13 @@ pub(crate) async fn job(
     let body = whole(body)?;
     let (fields, groups) = job_request(&body)?;
     let submitter =
-        keyed_submitter(&node, &principal, fields.tenant.as_deref(), given_key(&headers)?).await?;
+        keyed_submitter(&node.live, &principal, fields.tenant.as_deref(), given_key(&headers)?).await?;
     let key = key(&headers, &submitter.tenant, &fields.name, &body)?;
-    created(&node, &headers, submit(&node, &submitter, key, fields, groups, unplaceable(&headers)?).await?)
+    created(
+        &node.monitoring,
+        &headers,
+        submit(&node, &submitter, key, fields, groups, unplaceable(&headers)?).await?,
+    )
 }
 
 fn job_request(body: &[u8]) -> Result<(JobFields, Vec<TaskGroup>), Refusal> {
@@ -59,11 +63,11 @@ pub(crate) fn unplaceable(headers: &HeaderMap) -> Result<Unplaceable, Refusal> {
 
 /// The response to a submission, with the level of admission control near a limit.
 pub(crate) fn created(
-    node: &Node,
+    monitoring: &Monitoring,
     headers: &HeaderMap,
     (created, level): (JobCreated, Level),
 ) -> Result<Response, Refusal> {
-    trace_job(node, Some(headers), &created);
+    trace_job(monitoring, Some(headers), &created);
     Ok(with_level(json(&created)?, level))
 }
 
@@ -82,13 +86,21 @@ pub(crate) async fn tasks(
     } else {
         document(&body)?
     };
-    let submitter =
-        keyed_submitter(&node, &principal, query.get("tenant").map(String::as_str), given_key(&headers)?)
-            .await?;
+    let submitter = keyed_submitter(
+        &node.live,
+        &principal,
+        query.get("tenant").map(String::as_str),
+        given_key(&headers)?,
+    )
+    .await?;
     let name = query.remove("name").unwrap_or_default();
     let fields = JobFields { name, listed, ..JobFields::default() };
     let key = key(&headers, &submitter.tenant, &fields.name, &body)?;
-    created(&node, &headers, submit(&node, &submitter, key, fields, groups, unplaceable(&headers)?).await?)
+    created(
+        &node.monitoring,
+        &headers,
+        submit(&node, &submitter, key, fields, groups, unplaceable(&headers)?).await?,
+    )
 }
 
 /// Parses one task a line, after `lines_before` others of a stream. Consecutive equal lines are parsed once.
@@ -145,18 +157,18 @@ pub(crate) fn submissions(body: &[u8], defaults: &TaskDefaults) -> Vec<Submit> {
 /// Like [`auth::submitter_of`]. A suspended tenant may repeat an accepted submission, because its client may lack the
 /// answer.
 pub(crate) async fn keyed_submitter(
-    node: &Node,
+    live: &LiveState,
     principal: &Principal,
     named: Option<&str>,
     key: Option<String>,
 ) -> Result<Submitter, Refusal> {
-    let (submitter, is_suspended) = auth::submitter_and_suspension(&node.membership(), principal, named)?;
+    let (submitter, is_suspended) = auth::submitter_and_suspension(&live.membership(), principal, named)?;
     if !is_suspended {
         return Ok(submitter);
     }
     let tenant = submitter.id;
     let is_known = move |replica: &Replica| key.is_some_and(|key| replica.state().knows_key(tenant, &key));
-    match node.control.read_linearizable(is_known).await? {
+    match live.control.read_linearizable(is_known).await? {
         true => Ok(submitter),
         false => Err(Refusal(auth::suspended(&submitter.tenant))),
     }

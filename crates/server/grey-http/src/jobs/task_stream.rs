@@ -288,7 +288,7 @@ fn most_tasks(state: &grey_core::State, tenant: TenantId, configured: Option<Rat
 impl StreamedJobs {
     /// The end of the next batch.
     async fn cut(&self) -> Result<Cut, Problem> {
-        let (tenant, key, rate) = (self.submitter.id, self.job_key(), self.node.configured_rate);
+        let (tenant, key, rate) = (self.submitter.id, self.job_key(), self.node.admission.configured_rate);
         let needs_agreement = key.is_some();
         let cut = move |replica: &Replica| {
             let earlier = key.and_then(|key| replica.state().tasks_of_key(tenant, &key));
@@ -298,8 +298,8 @@ impl StreamedJobs {
             )
         };
         match needs_agreement {
-            true => self.node.control.read_linearizable(cut).await,
-            false => self.node.control.read_local(cut).await,
+            true => self.node.live.control.read_linearizable(cut).await,
+            false => self.node.live.control.read_local(cut).await,
         }
     }
 
@@ -391,7 +391,7 @@ impl StreamedJobs {
                 };
                 problem
             })?;
-        trace_job(&self.node, Some(&self.headers), &created);
+        trace_job(&self.node.monitoring, Some(&self.headers), &created);
         self.pause = pause(begun.elapsed(), Backpressure::default().advice_for(level));
         self.end.lines += batch.lines;
         self.end.jobs += 1;
@@ -466,7 +466,7 @@ pub(crate) async fn stream(
     let (lines, jobs) = before(&query, key.is_some()).map_err(Refusal)?;
     let first_key = key.as_deref().map(|key| key_of_job(key, jobs));
     let submitter =
-        keyed_submitter(&node, &principal, query.get("tenant").map(String::as_str), first_key).await?;
+        keyed_submitter(&node.live, &principal, query.get("tenant").map(String::as_str), first_key).await?;
     let session = Session::open(&node, principal).await?;
     let end = StreamEnd { lines, jobs, tasks: 0, problem: None };
     let headers = request.headers().clone();
@@ -513,7 +513,7 @@ pub(crate) async fn stream(
             }
         }
         if let Some(problem) = &streamed.end.problem {
-            streamed.node.meters.refused(problem.code);
+            streamed.node.monitoring.meters.refused(problem.code);
         }
         drop(answers.send(Ok(line(&streamed.end))).await);
     });

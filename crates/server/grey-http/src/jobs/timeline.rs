@@ -10,7 +10,7 @@ use grey_api::{JobTimeline, Problem, TimelineSpan};
 use grey_core::{AttemptPointer, JobId, Outcome, ReportRecord, TaskId, TaskRange};
 use grey_node::clock::wall_ms;
 use grey_server::history::records::runs::IndexedRun;
-use grey_server::node::Node;
+use grey_server::node::{Node, StoredWork};
 use grey_server::problems::unreadable;
 use grey_server::views;
 
@@ -43,7 +43,7 @@ struct Span {
 
 /// The attempts that run now, and whether there may be more.
 async fn running(node: &Node, tasks: TaskRange, now_ms: u64) -> Result<(Vec<Span>, bool), Problem> {
-    let read = node.control.read_local(move |replica| {
+    let read = node.live.control.read_local(move |replica| {
         let (state, cluster_ms) = (replica.state(), replica.cluster_ms());
         let mut live = state.live().range(tasks.first..tasks.end());
         let spans = live.by_ref().take(MAX_LIVE_CHECKED).filter_map(|(task, live)| {
@@ -113,12 +113,12 @@ fn add_spans(spans: &mut Vec<Span>, node: &Arc<str>, report: &ReportRecord, runs
 
 /// Adds the finished attempts to `spans`, and returns the rest of the answer.
 fn read(
-    node: &Node,
+    stored: &StoredWork,
     tasks: TaskRange,
     stages: &[TaskRange],
     spans: &mut Vec<Span>,
 ) -> Result<JobTimeline, Problem> {
-    let (runs, mut is_partial) = node.records.runs(tasks, MAX_RUNS).map_err(|error| unreadable(&error))?;
+    let (runs, mut is_partial) = stored.records.runs(tasks, MAX_RUNS).map_err(|error| unreadable(&error))?;
     let (hits, mut runs): (Vec<_>, Vec<_>) =
         runs.into_iter().partition(|run| run.pointer.position >= AttemptPointer::FIRST_OF_HITS);
     let mut cached = vec![0; stages.len()];
@@ -131,7 +131,7 @@ fn read(
         let position = runs.first().map(|run| run.pointer.position);
         let report =
             match position.filter(|position| chosen.contains(position) && begun.elapsed() < READ_TIMEOUT) {
-                Some(position) => node.records.report(position).map_err(|error| unreadable(&error))?,
+                Some(position) => stored.records.report(position).map_err(|error| unreadable(&error))?,
                 None => None,
             };
         let Some(report) = report else {
@@ -139,7 +139,9 @@ fn read(
             continue;
         };
         let name = || {
-            node.worker_name(&report.node)
+            stored
+                .live
+                .worker_name(&report.node)
                 .unwrap_or_else(|| report.node.to_string().chars().take(12).collect())
         };
         add_spans(spans, names.entry(report.node).or_insert_with(|| Arc::from(name())), &report, runs);
@@ -182,18 +184,19 @@ fn merged(mut spans: Vec<Span>) -> Vec<Span> {
 /// `GET /v1/jobs/{id}/timeline`.
 pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) -> Result<Response, Refusal> {
     let job: JobId = value("id", &id)?;
-    let (tasks, _) = views::tasks_of_job(&node, job).await?;
-    let flow = views::flow(&node, job).await?;
+    let (tasks, _) = views::tasks_of_job(&node.stored, job).await?;
+    let flow = views::flow(&node.stored, job).await?;
     let stages: Vec<TaskRange> = flow.iter().flat_map(|flow| &flow.stages).map(|stage| stage.tasks).collect();
     let (mut spans, more_run) = running(&node, tasks, wall_ms()).await?;
     let reader = node.clone();
     let found = grey_node::memory::read_history(move || {
-        let mut timeline = read(&reader, tasks, &stages, &mut spans)?;
+        let mut timeline = read(&reader.stored, tasks, &stages, &mut spans)?;
         timeline.is_partial |= limit_workers(&mut spans) || more_run;
         Ok::<_, Problem>((timeline, merged(spans)))
     });
     let (timeline, spans) = found.await??;
-    let facts = views::facts_of_tasks(&node, job, spans.iter().map(|span| span.task).collect()).await?;
+    let facts =
+        views::facts_of_tasks(&node.stored, job, spans.iter().map(|span| span.task).collect()).await?;
     let names: BTreeMap<TaskId, &str> =
         facts.iter().map(|facts| (facts.task, facts.spec.name.as_str())).collect();
     let shown = |span: Span| TimelineSpan {

@@ -22,8 +22,9 @@ pub(crate) async fn usage(
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let job: JobId = value("id", &id)?;
-    let (info, groups) = views::groups(&node, job).await?;
-    let (place, records) = (node.reports.take(principal.scope()).await?, node.records.clone());
+    let (info, groups) = views::groups(&node.stored, job).await?;
+    let (place, records) =
+        (node.admission.reports.take(principal.scope()).await?, node.stored.records.clone());
     let usage = spawn_blocking(move || {
         let _place = place;
         job_usage(&records, job, info.tasks, &groups)
@@ -37,10 +38,12 @@ pub(crate) async fn progress(
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let job: JobId = value("id", &id)?;
-    let live = node.control.find_live(move |state| state.jobs().get(&job).map(|job| job.counts));
+    let live = node.live.control.find_live(move |state| state.jobs().get(&job).map(|job| job.counts));
     let (at_ms, counts) = match live.await? {
         Some(counts) => (wall_ms(), counts),
-        None => views::ended_job(&node, job).await.map(|record| (record.ended_at_ms, record.counts))?,
+        None => {
+            views::ended_job(&node.stored, job).await.map(|record| (record.ended_at_ms, record.counts))?
+        }
     };
-    json(&node.over_time.progress(job, at_ms, &counts))
+    json(&node.monitoring.over_time.progress(job, at_ms, &counts))
 }

@@ -53,7 +53,7 @@ pub(crate) async fn exchange(
                 .retry_after_ms(READ_INTERVAL.as_secs() * 1_000)
         }
     })?;
-    let (membership, created_wall_ms) = (node.membership(), wall_ms());
+    let (membership, created_wall_ms) = (node.live.membership(), wall_ms());
     let tenant = match &identity.tenant {
         None => None,
         Some(name) => {
@@ -82,7 +82,7 @@ pub(crate) async fn exchange(
         nonce: identity.nonce,
         added: grey_core::LoginFields { login: identity.login },
     };
-    let created = node.control.propose(Command::CreateLoginToken(Box::new(command))).await;
+    let created = node.live.control.propose(Command::CreateLoginToken(Box::new(command))).await;
     created.map_err(|problem| tokens::not_created(problem, "log in again"))?;
     json(&TokenCreated { token: token.reveal(), status: tokens::status(&membership, &row, created_wall_ms) })
 }

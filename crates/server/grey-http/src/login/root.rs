@@ -27,7 +27,7 @@ pub(crate) async fn exchange(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let request: RootLoginRequest = parse(&whole(body)?, "the login")?;
-    let (cluster, created_wall_ms) = (node.prover.signing.cluster, wall_ms());
+    let (cluster, created_wall_ms) = (node.keys.prover.signing.cluster, wall_ms());
     if !request.is_signed_for(cluster) {
         let problem =
             Problem::new(ErrorCode::Unauthorized, "the root key of this cluster has not signed the request");
@@ -61,11 +61,11 @@ pub(crate) async fn exchange(
         subject: cluster.to_string(),
         nonce: Some(LoginNonce { digest: request.digest(), expires_wall_ms }),
     }));
-    let created = as_actor(ROOT_KEY_ACTOR, node.control.propose(command)).await;
+    let created = as_actor(ROOT_KEY_ACTOR, node.live.control.propose(command)).await;
     created.map_err(|problem| tokens::not_created(problem, "repeat the command"))?;
     tracing::warn!(name = row.name, "the root key has created an operator's token");
     json(&TokenCreated {
         token: token.reveal(),
-        status: tokens::status(&node.membership(), &row, created_wall_ms),
+        status: tokens::status(&node.live.membership(), &row, created_wall_ms),
     })
 }

@@ -2,7 +2,6 @@
 
 use axum::http::Method;
 use grey_api::{Endpoint, Problem};
-use grey_server::leader::raise;
 use grey_server::node::Node;
 
 use crate::tasks::ended;
@@ -23,7 +22,7 @@ const ALLOWED: [&str; 9] = [
 
 /// Refuses work until the cluster has risen.
 pub(super) fn allow(node: &Node, endpoint: &Endpoint, method: &Method) -> Result<(), Problem> {
-    match raise::refusal(node) {
+    match node.monitoring.raise_obstacle.refusal(&node.live.membership(), node.live.is_local) {
         Some(refusal) if !method.is_safe() && !ALLOWED.contains(&endpoint.path) => Err(refusal),
         _ => Ok(()),
     }

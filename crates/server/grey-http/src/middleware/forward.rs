@@ -1,6 +1,6 @@
 //! Forwards requests to the leader. Request and response bodies are streamed.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
@@ -11,10 +11,11 @@ use grey_api::tcp::MAX_IDLE_TIME;
 use grey_api::{Address, ErrorCode, Problem, Trust};
 use grey_node::membership::{MembershipView, Role};
 use grey_node::spawn::spawn_future;
-use grey_server::node::Node;
+use grey_server::node::LiveState;
 use grey_server::node_rpc::Connection;
 use http_body_util::BodyExt;
 use hyper::client::conn::http1::SendRequest;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::former_leader::{self, Prober};
@@ -83,9 +84,9 @@ impl Forwarder {
     }
 
     /// Forwards a request to the leader and returns the response.
-    pub(crate) async fn forward(&self, node: &Node, request: Request) -> Response {
-        let role = *node.role.borrow();
-        let leader = match leader(role, node.server, &node.membership(), request.headers()) {
+    pub(crate) async fn forward(&self, live: &LiveState, request: Request) -> Response {
+        let role = *live.role.borrow();
+        let leader = match leader(role, live.server, &live.membership(), request.headers()) {
             Ok(leader) => leader,
             Err(problem) => return Refusal(problem).into_response(),
         };
@@ -93,7 +94,7 @@ impl Forwarder {
         let may_be_repeated = is_content || crate::middleware::is_read(&request);
         let (request, moves) = if is_content { watched(request) } else { (request, None) };
         let given_up = async {
-            let why = leads_no_longer(node.role.clone(), role.leader).await;
+            let why = leads_no_longer(live.role.clone(), role.leader).await;
             // The old leader can still store an upload, as any server can. Wait until the upload stalls, or it hangs.
             if let Some(moves) = moves {
                 tokio::select! {
@@ -109,7 +110,7 @@ impl Forwarder {
         };
         match answered {
             Ok(response) => {
-                let (changes, prober) = (node.role.clone(), self.prober.clone());
+                let (changes, prober) = (live.role.clone(), self.prober.clone());
                 let lost = async move {
                     leads_no_longer(changes, role.leader).await;
                     prober.until_silent(leader).await;
@@ -149,7 +150,7 @@ impl Forwarder {
         sender: SendRequest<Body>,
         response: hyper::Response<hyper::body::Incoming>,
     ) -> Response {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         idle.retain(|(address, sender, _)| address == leader && !sender.is_closed());
         if idle.len() < IDLE_CONNECTIONS {
             // `take` skips this connection until the response has been read to its end.
@@ -161,7 +162,7 @@ impl Forwarder {
     }
 
     fn take(&self, leader: &Address) -> Option<SendRequest<Body>> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         idle.retain(|(.., used)| used.elapsed() < MAX_IDLE_TIME);
         let place = idle.iter().position(|(address, sender, _)| address == leader && sender.is_ready())?;
         Some(idle.swap_remove(place).1)
@@ -443,11 +444,11 @@ mod tests {
             let body = axum::body::to_bytes(response.into_body(), 16).await.unwrap();
             assert_eq!(&body[..], b"ok");
             // The connection is ready again once its task has read the end of the response.
-            while !forwarder.idle.lock().unwrap().iter().all(|(_, sender, _)| sender.is_ready()) {
+            while !forwarder.idle.lock().iter().all(|(_, sender, _)| sender.is_ready()) {
                 tokio::task::yield_now().await;
             }
         }
-        assert_eq!(forwarder.idle.lock().unwrap().len(), 1);
+        assert_eq!(forwarder.idle.lock().len(), 1);
         // The third request is read and never answered.
         let lost = forwarder.send(&address, post()).await.err().unwrap();
         assert!(matches!(lost, Failure::NotAnswered(_)));

@@ -65,9 +65,11 @@ pub(crate) struct MiddlewareState {
 impl MiddlewareState {
     /// Authenticates a request. Only the token of a task costs a read of the state.
     async fn authenticate(&self, headers: &HeaderMap) -> Result<Principal, Problem> {
-        let membership = self.node.membership();
-        match TaskClaim::of(headers, &membership, self.node.is_local) {
-            Some(claim) => principal_of_task(&self.node.control, &self.node.membership, claim).await,
+        let membership = self.node.live.membership();
+        match TaskClaim::of(headers, &membership, self.node.live.is_local) {
+            Some(claim) => {
+                principal_of_task(&self.node.live.control, &self.node.live.membership, claim).await
+            }
             None => auth::principal(&self.entrance, headers, &membership, wall_ms()),
         }
     }
@@ -75,7 +77,7 @@ impl MiddlewareState {
     /// The sender of a call of an adapter, as far as this server knows its token.
     #[cfg(feature = "remote-execution")]
     pub(super) fn sender(&self, headers: &HeaderMap) -> Principal {
-        auth::principal(&self.entrance, headers, &self.node.membership(), wall_ms())
+        auth::principal(&self.entrance, headers, &self.node.live.membership(), wall_ms())
             .unwrap_or(Principal::Nobody)
     }
 }
@@ -98,7 +100,7 @@ pub(crate) async fn guard(
     next: Next,
 ) -> Response {
     let (method, begun) = (request.method().clone(), Instant::now());
-    let id = request_id(request.headers(), state.node.server, wall_ms());
+    let id = request_id(request.headers(), state.node.live.server, wall_ms());
     let span = {
         let (id, path) = (id.to_str().unwrap_or_default(), request.uri().path());
         tracing::info_span!("request", id, %method, path, trace = tracing::field::Empty)
@@ -131,7 +133,7 @@ pub(crate) async fn guard(
     }
     let (status, took) = (response.status().as_u16(), begun.elapsed());
     span.in_scope(|| tracing::debug!(status, took_us = took.as_micros() as u64, "answered"));
-    let meters = &state.node.meters;
+    let meters = &state.node.monitoring.meters;
     meters.answered(&method, response.status());
     if is_timed {
         meters.answered_within(took);
@@ -153,7 +155,7 @@ pub(crate) async fn guard(
 
 /// Starts the request's trace span if the node exports spans.
 fn trace(state: &MiddlewareState, id: &HeaderValue, request: &mut Request) -> Option<RequestSpan> {
-    let traces = state.node.traces.as_ref()?;
+    let traces = state.node.monitoring.traces.as_ref()?;
     let scheme = if matches!(state.entrance, Entrance::Cluster) { "https" } else { "http" };
     let route = request.extensions().get::<MatchedPath>().cloned();
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
@@ -167,7 +169,7 @@ async fn handle_request(state: &MiddlewareState, request: Request, next: Next) -
     if let Err(problem) = check_origin(&state.entrance, request.headers(), request.uri()) {
         return Refusal(problem).into_response();
     }
-    let _open = state.node.activity.enter();
+    let _open = state.node.monitoring.activity.enter();
     let is_read = is_read(&request);
     let deadline = deadline(request.uri().path(), request.uri().query().unwrap_or_default());
     let (request, received) = counted(request);
@@ -181,7 +183,7 @@ async fn handle_request(state: &MiddlewareState, request: Request, next: Next) -
             // Only the leader's state is certain to be current, so the leader authorizes the request.
             Some(forwarder) => {
                 let sender = state.authenticate(request.headers()).await.unwrap_or(Principal::Nobody);
-                let forward = |request| Box::pin(forwarder.forward(&state.node, request));
+                let forward = |request| Box::pin(forwarder.forward(&state.node.live, request));
                 metered::answer(&sender, (Reading::Forwarded, is_read), request, forward)
                     .await
                     .into_response()
@@ -208,7 +210,7 @@ async fn handle_request(state: &MiddlewareState, request: Request, next: Next) -
             }
         }
     };
-    with_level(with_particulars(response).await, state.node.pressure.level())
+    with_level(with_particulars(response).await, state.node.admission.pressure.level())
 }
 
 /// Whether a request changes nothing. Some questions are too long for a URL, and use `POST`.
@@ -229,7 +231,7 @@ fn leader_route<'a>(state: &'a MiddlewareState, request: &Request) -> Option<&'a
     let forwarder = state.forwarder.as_ref()?;
     let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
     let is_about_this_one = path.starts_with("/health/") || (path == "/v1/cluster" && query == "stale=true");
-    (!is_about_this_one && !state.node.leads()).then_some(forwarder)
+    (!is_about_this_one && !state.node.live.leads()).then_some(forwarder)
 }
 
 /// The facts about a request that its audit record names.
@@ -278,7 +280,7 @@ impl RequestFacts {
 
 /// Authorizes a request and runs its handler.
 async fn answer_here(state: &MiddlewareState, mut request: Request, next: Next) -> Response {
-    let (facts, refusals) = (RequestFacts::of(&request), &state.node.refusals);
+    let (facts, refusals) = (RequestFacts::of(&request), &state.node.monitoring.refusals);
     let sender = state.authenticate(request.headers()).await;
     let (mut principal, mut admitted) = admit(state, sender, &request);
     if let Err(problem) = &admitted
@@ -314,7 +316,7 @@ async fn answer_here(state: &MiddlewareState, mut request: Request, next: Next) 
                 told.status = Some(response.status().as_u16());
                 response
             } else if request.uri().query().is_some_and(|query| query.contains("wait_ms=")) {
-                let session = Session::of_wait(&state.node, principal.clone());
+                let session = Session::of_wait(&state.node.live, principal.clone());
                 tokio::select! {
                     response = run(&principal, request, next) => response,
                     problem = session.over() => Refusal(problem).into_response(),
@@ -359,9 +361,9 @@ async fn run(principal: &Principal, request: Request, next: Next) -> Response {
 
 /// Waits until this server has applied every entry. A leader that has just started may not know a valid token yet.
 async fn applied_all(state: &MiddlewareState) -> Result<(), Problem> {
-    state.node.control.read_linearizable(|_| ()).await?;
+    state.node.live.control.read_linearizable(|_| ()).await?;
     // The founding entries create the first node and the first token together.
-    let is_founded = state.node.is_local || state.node.membership().nodes().next().is_some();
+    let is_founded = state.node.live.is_local || state.node.live.membership().nodes().next().is_some();
     if is_founded {
         return Ok(());
     }
@@ -414,7 +416,7 @@ fn admit(
         Err(_) if endpoint.as_ref().is_ok_and(|endpoint| endpoint.needs == Right::None) => Principal::Nobody,
         Err(problem) => return (Principal::Nobody, Err(problem)),
     };
-    let principal = match tenant_choice::of(&state.node, &principal, request) {
+    let principal = match tenant_choice::of(&state.node.live, &principal, request) {
         Ok(tenant) => principal.acting_for(tenant),
         Err(problem) => return (principal, Err(problem)),
     };
@@ -444,8 +446,8 @@ async fn must_own(
     }
     let shown = facts.path.split('/').nth(3).unwrap_or_default();
     let owner = match subject {
-        Subject::Job => views::tenant_of_job(node, grey_request::value("id", shown)?).await?,
-        Subject::Task => views::tenant_of_task(node, grey_request::value("id", shown)?).await?,
+        Subject::Job => views::tenant_of_job(&node.stored, grey_request::value("id", shown)?).await?,
+        Subject::Task => views::tenant_of_task(&node.stored, grey_request::value("id", shown)?).await?,
         Subject::Nothing => None,
     };
     *principal = core::mem::replace(principal, Principal::Nobody).acting_for(owner);
@@ -456,7 +458,7 @@ async fn must_own(
         Some(_) => {
             // The client learns nothing about the other tenant, but the audit log does.
             let requester = facts.requester(principal);
-            node.refusals.count_as(requester, &facts.action(), "foreign_object");
+            node.monitoring.refusals.count_as(requester, &facts.action(), "foreign_object");
             Err(auth::not_there(subject, shown))
         }
         None => Err(auth::not_there(subject, shown)),

@@ -17,11 +17,12 @@ use grey_proof::{Digest, DigestBuilder};
 use grey_request::{listed, refuse, rejected};
 use grey_server::auth::{Principal, Submitter};
 use grey_server::cache::{Lookup, Selections};
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 use grey_server::provenance::on_thread;
 use grey_server::submission::{Unplaceable, prepared, propose};
 use grey_server::{auth, views};
 
+use crate::part::Part;
 use crate::query::Parameters;
 use crate::reply::{Refusal, json, parse, value, whole};
 
@@ -35,9 +36,9 @@ const IMAGE_DOMAIN: &str = "grey/cache/image/v1";
 /// The longest wait for such a job, after whose end a lookup is sure to find its result.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(1);
 
-fn user(node: &Node, principal: &Principal, query: &Parameters) -> Result<Submitter, Problem> {
+fn user(live: &LiveState, principal: &Principal, query: &Parameters) -> Result<Submitter, Problem> {
     Ok(auth::submitter_and_suspension(
-        &node.membership(),
+        &live.membership(),
         principal,
         query.get("tenant").map(String::as_str),
     )?
@@ -60,7 +61,7 @@ pub(crate) async fn lookup(
     Query(query): Query<Parameters>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let user = user(&node, &principal, &query)?;
+    let user = user(&node.live, &principal, &query)?;
     let mut submission = as_submission(&node, &user, parse(&whole(body)?, "the task")?).await?;
     validate::submission(&submission).map_err(|rejection| rejected(&rejection))?;
     let single =
@@ -68,7 +69,7 @@ pub(crate) async fn lookup(
     let mut spec = single
         .ok_or_else(|| refuse("count", "a lookup takes 1 task, without items and files of other tasks"))?
         .spec;
-    let read = node.control.read_with_history(move |state| {
+    let read = node.live.control.read_with_history(move |state| {
         state.admit(user.id, user.least_isolation, &mut spec);
         (Selections::of(state, user.id, &spec), spec)
     });
@@ -76,23 +77,23 @@ pub(crate) async fn lookup(
     let (task, attempt) =
         on_thread(&node, move |node| Lookup::new(node).single(spec, selections)).await?.ok_or_else(miss)?;
     // A miss is not final, because a build tool asks for an unproved result next.
-    node.meters.lookups.count(user.id, true);
+    node.monitoring.meters.lookups.count(user.id, true);
     let job = attempt.run().and_then(|(run, _)| Some(run.context.as_ref()?.job));
-    json(&job.and_then(|job| views::task_result(&node, task, job, &attempt)).ok_or_else(miss)?)
+    json(&job.and_then(|job| views::task_result(&node.live, task, job, &attempt)).ok_or_else(miss)?)
 }
 
-async fn allows_unproved(node: &Node, tenant: TenantId) -> Result<bool, Problem> {
-    node.control.read_linearizable(move |replica| replica.state().allows_unproved_results(tenant)).await
+async fn allows_unproved(live: &LiveState, tenant: TenantId) -> Result<bool, Problem> {
+    live.control.read_linearizable(move |replica| replica.state().allows_unproved_results(tenant)).await
 }
 
 /// `GET /v1/cache`.
 pub(crate) async fn settings(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let tenant = user(&node, &principal, &query)?.id;
-    json(&CacheSettings { unproved: allows_unproved(&node, tenant).await? })
+    let tenant = user(&live, &principal, &query)?.id;
+    json(&CacheSettings { unproved: allows_unproved(&live, tenant).await? })
 }
 
 /// `GET /v1/cache/lookups`.
@@ -101,19 +102,19 @@ pub(crate) async fn lookups(
     Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    json(&node.meters.lookups.of(user(&node, &principal, &query)?.id))
+    json(&node.monitoring.meters.lookups.of(user(&node.live, &principal, &query)?.id))
 }
 
 /// `POST /v1/cache`.
 pub(crate) async fn change_settings(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let (tenant, settings): (_, CacheSettings) =
-        (user(&node, &principal, &query)?.id, parse(&whole(body)?, "the settings")?);
-    node.control
+        (user(&live, &principal, &query)?.id, parse(&whole(body)?, "the settings")?);
+    live.control
         .propose(Command::AllowUnprovedResults(AllowUnprovedResults {
             tenant,
             is_allowed: settings.unproved,
@@ -138,11 +139,12 @@ pub(crate) async fn unproved(
     Path(given): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let user = user(&node, &principal, &query)?;
+    let user = user(&node.live, &principal, &query)?;
     let key = client_key(UNPROVED_DOMAIN, &user, &given)?;
-    let found = if allows_unproved(&node, user.id).await? { held(&node, key).await } else { Err(miss()) };
+    let found =
+        if allows_unproved(&node.live, user.id).await? { held(&node, key).await } else { Err(miss()) };
     if !found.as_ref().is_err_and(|Refusal(problem)| ![404, 410].contains(&problem.status)) {
-        node.meters.lookups.count(user.id, found.is_ok());
+        node.monitoring.meters.lookups.count(user.id, found.is_ok());
     }
     found
 }
@@ -154,7 +156,7 @@ pub(crate) async fn image(
     Path(given): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    held(&node, client_key(IMAGE_DOMAIN, &user(&node, &principal, &query)?, &given)?).await
+    held(&node, client_key(IMAGE_DOMAIN, &user(&node.live, &principal, &query)?, &given)?).await
 }
 
 /// `POST /v1/images/{digest}`.
@@ -165,18 +167,18 @@ pub(crate) async fn store_image(
     Query(query): Query<Parameters>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let user = user(&node, &principal, &query)?;
+    let user = user(&node.live, &principal, &query)?;
     let (key, request) = (client_key(IMAGE_DOMAIN, &user, &given)?, parse(&whole(body)?, "the image")?);
     hold(&node, user, (IMAGES, key), request).await
 }
 
 /// The latest value under a client's key.
 async fn held(node: &Arc<Node>, key: Digest) -> Result<Response, Refusal> {
-    node.control.read_with_history(|_| ()).await?;
+    node.live.control.read_with_history(|_| ()).await?;
     let holder = on_thread(node, move |node| Lookup::new(node).holders(&[key])).await?.pop().flatten();
-    let facts = views::facts(node, holder.ok_or_else(miss)?).await?;
+    let facts = views::facts(&node.stored, holder.ok_or_else(miss)?).await?;
     let blob = facts.spec.stdin.filter(|_| facts.spec.options.unproved_key == Some(key)).ok_or_else(miss)?;
-    node.retention.must_not_be_deleted(facts.job, "the result")?;
+    node.stored.retention.must_not_be_deleted(facts.job, "the result")?;
     let value = BlobRequest { digest: blob.digest.to_string(), size_bytes: blob.size_bytes };
     json(&UnprovedResult { value, job: facts.job.to_string(), submitter: facts.info.submitter.clone() })
 }
@@ -189,10 +191,10 @@ pub(crate) async fn store_unproved(
     Query(query): Query<Parameters>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let user = user(&node, &principal, &query)?;
+    let user = user(&node.live, &principal, &query)?;
     let (key, request): (_, UnprovedRequest) =
         (client_key(UNPROVED_DOMAIN, &user, &given)?, parse(&whole(body)?, "the result")?);
-    if !allows_unproved(&node, user.id).await? {
+    if !allows_unproved(&node.live, user.id).await? {
         let problem =
             Problem::new(ErrorCode::Forbidden, "the cache takes only results that the cluster has computed");
         return Err(problem
@@ -230,6 +232,6 @@ async fn hold(
         (group.spec.options.cache, group.spec.options.unproved_key) = (Some(()), Some(key));
     }
     let (created, _) = propose(node, user.scope, submission, &[], None, Unplaceable::Refuse).await?;
-    node.control.wait_ended(value("job", &created.job)?, None, HOLDER_TIMEOUT).await;
+    node.live.control.wait_ended(value("job", &created.job)?, None, HOLDER_TIMEOUT).await;
     json(&UnprovedResult { value: request.value, job: created.job, submitter: user.name })
 }

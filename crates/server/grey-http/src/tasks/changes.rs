@@ -1,8 +1,6 @@
 //! The paths that a task has removed, and the modification times of its output files.
 
-use std::sync::Arc;
-
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -10,26 +8,27 @@ use grey_api::{ErrorCode, Problem};
 use grey_core::limits::FILE_LIST_BYTES;
 use grey_core::{Content, TaskId};
 use grey_node::blobs::directories;
-use grey_server::node::Node;
+use grey_server::node::StoredWork;
 use grey_server::retention::Class;
 use grey_server::views;
 
 use super::{epoch, has_expired};
+use crate::part::Part;
 use crate::query::Parameters;
 use crate::reply::{Refusal, value};
 
 /// `GET /v1/tasks/{id}/changes`.
 pub(crate) async fn read(
-    State(node): State<Arc<Node>>,
+    Part(stored_work): Part<StoredWork>,
     Path(id): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let task: TaskId = value("id", &id)?;
-    let (facts, attempt) = views::attempt_with_files(&node, task, epoch(&query)?).await?;
+    let (facts, attempt) = views::attempt_with_files(&stored_work, task, epoch(&query)?).await?;
     let what = format!("the list of the changes of task {task}");
-    node.retention.must_not_be_deleted(facts.job, &what)?;
-    if has_expired(&node, &facts, Class::Results) {
-        return Err(node.retention.not_retained(what, Class::Results).into());
+    stored_work.retention.must_not_be_deleted(facts.job, &what)?;
+    if has_expired(&stored_work, &facts, Class::Results) {
+        return Err(stored_work.retention.not_retained(what, Class::Results).into());
     }
     let list = match attempt.run().and_then(|(run, _)| run.finished.result.added.changes.as_deref()) {
         None => {
@@ -37,7 +36,7 @@ pub(crate) async fn read(
             return Err(problem.hint("submit it with `list_changes`").into());
         }
         Some(Content::Inline(bytes)) => Bytes::from(bytes.clone()),
-        Some(stored) => directories::read(&node.blobs, &stored.digest(), FILE_LIST_BYTES)
+        Some(stored) => directories::read(&stored_work.blobs, &stored.digest(), FILE_LIST_BYTES)
             .await
             .map_err(|error| Problem::new(ErrorCode::Internal, format!("{what} cannot be read: {error}")))?,
     };

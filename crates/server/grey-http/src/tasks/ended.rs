@@ -15,7 +15,7 @@ use grey_core::{Content, Event, EventKind, JobId, OutputFile, TaskId};
 use grey_request::ranges;
 use grey_server::auth::{Principal, Scope};
 use grey_server::history::reports::{Attempt, LastReport};
-use grey_server::node::Node;
+use grey_server::node::{Monitoring, Node, StoredWork};
 use grey_server::submission::outputs::note_shown;
 use grey_server::{task_ranges, views};
 
@@ -62,26 +62,34 @@ pub(crate) async fn list(
     let (begun, longest) = (Instant::now(), wait(&query)?.unwrap_or_default());
     loop {
         // Both come before the look at the tasks, so that no end goes unnoticed. A cancel names only the job.
-        let reader = node.events.now();
-        let jobs =
-            if longest.is_zero() { BTreeSet::new() } else { views::jobs_of(&node, listed.clone()).await? };
-        let found = views::facts_of_ended(&node, &listed, ENDED, principal.visible()).await?;
+        let reader = node.monitoring.events.now();
+        let jobs = if longest.is_zero() {
+            BTreeSet::new()
+        } else {
+            views::jobs_of(&node.live, listed.clone()).await?
+        };
+        let found = views::facts_of_ended(&node.stored, &listed, ENDED, principal.visible()).await?;
         let left = longest.saturating_sub(begun.elapsed());
         if !found.is_empty() || left.is_zero() {
-            let ended = ended(&node, principal.scope(), &found, request.with_content)?;
+            let ended = ended(&node.stored, principal.scope(), &found, request.with_content)?;
             let others = (tasks.len() as u64).saturating_sub(ended.len() as u64);
             return json(&EndedTasks { ended, others });
         }
         // The loop checks the time.
-        drop(tokio::time::timeout(left, one_ends(&node, &tasks, &jobs, reader)).await);
+        drop(tokio::time::timeout(left, one_ends(&node.monitoring, &tasks, &jobs, reader)).await);
     }
 }
 
 /// Waits until an event after a reader's place says that one of the tasks may have ended.
-async fn one_ends(node: &Node, tasks: &BTreeSet<TaskId>, jobs: &BTreeSet<JobId>, mut reader: u64) {
+async fn one_ends(
+    monitoring: &Monitoring,
+    tasks: &BTreeSet<TaskId>,
+    jobs: &BTreeSet<JobId>,
+    mut reader: u64,
+) {
     loop {
-        node.events.wait(reader).await;
-        let news = node.events.read(&mut reader, EVENTS_READ);
+        monitoring.events.wait(reader).await;
+        let news = monitoring.events.read(&mut reader, EVENTS_READ);
         if news.missed > 0 || news.events.iter().any(|(_, event)| may_end(event, tasks, jobs)) {
             return;
         }
@@ -100,20 +108,20 @@ fn may_end(event: &Event, tasks: &BTreeSet<TaskId>, jobs: &BTreeSet<JobId>) -> b
 }
 
 fn ended(
-    node: &Node,
+    stored: &StoredWork,
     scope: Scope,
     found: &[views::TaskFacts],
     with_content: bool,
 ) -> Result<Vec<EndedTask>, Refusal> {
     let (mut ended, mut reports, mut bytes) = (Vec::with_capacity(found.len()), LastReport::default(), 0);
     for facts in found {
-        let (mut status, mut attempt) = views::status_and_attempt(node, facts, &mut reports)?;
+        let (mut status, mut attempt) = views::status_and_attempt(stored, facts, &mut reports)?;
         // The last attempt was lost, and the result is that of an earlier one.
         if status.state == "failed" && status.last_result().is_none() {
             (status.result, attempt) = (None, None);
         }
         if let Some(attempt) = &attempt {
-            note_shown(node, scope.of_listed(facts.info.tenant), facts.task, attempt);
+            note_shown(stored, scope.of_listed(facts.info.tenant), facts.task, attempt);
         }
         bytes += listed_bytes(&status);
         let content = attempt.filter(|_| with_content).and_then(|attempt| small(&attempt, &mut bytes));

@@ -12,7 +12,7 @@ use grey_node::attempts::{MARK_PORT, NOT_MARKED};
 use grey_proof::Digest;
 use grey_server::auth::Principal;
 use grey_server::auth::person::Caller;
-use grey_server::node::Node;
+use grey_server::node::{Node, Workers};
 use grey_server::submission::ownership::may_enter;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
@@ -98,9 +98,9 @@ fn not_running(task: TaskId) -> Problem {
 }
 
 /// The streams to the worker of an attempt. The worker does nothing before their first frame.
-async fn link(node: &Node, Held { attempt, worker, .. }: &Held) -> Result<Link, Problem> {
+async fn link(workers: &Workers, Held { attempt, worker, .. }: &Held) -> Result<Link, Problem> {
     let ((input, ours), (theirs, output)) = (channel(PIECES_WAITING), channel(PIECES_WAITING));
-    match (&node.executor, &node.remote_logs) {
+    match (&workers.executor, &workers.remote_logs) {
         (Some(executor), _) => executor.enter(*attempt, ours, theirs),
         (None, Some(streams)) if streams.exec(worker, *attempt, ours, theirs).await => {}
         (None, Some(_)) => {
@@ -114,8 +114,8 @@ async fn link(node: &Node, Held { attempt, worker, .. }: &Held) -> Result<Link, 
 }
 
 /// Asks a worker to mark an attempt, and returns the exit code of its answer.
-async fn ask_for_mark(node: &Node, held: &Held) -> Option<u8> {
-    let (mut link, mut frames) = (link(node, held).await.ok()?, ExecFrames::default());
+async fn ask_for_mark(workers: &Workers, held: &Held) -> Option<u8> {
+    let (mut link, mut frames) = (link(workers, held).await.ok()?, ExecFrames::default());
     link.input.send(ExecFrame::Connect(MARK_PORT).encode()).await.ok()?;
     loop {
         frames.push(&link.output.recv().await?);
@@ -129,12 +129,14 @@ async fn ask_for_mark(node: &Node, held: &Held) -> Option<u8> {
 async fn mark_member(node: &Node, member: AttemptId) -> Result<(), Problem> {
     let marked = async {
         loop {
-            let found =
-                node.control.read_with_history(move |state| held(state, member.task, Ability::TrackEntering));
+            let found = node
+                .live
+                .control
+                .read_with_history(move |state| held(state, member.task, Ability::TrackEntering));
             let Some(held) = found.await?.filter(|held| held.attempt == member && held.is_able) else {
                 return Ok(());
             };
-            match ask_for_mark(node, &held).await {
+            match ask_for_mark(&node.workers, &held).await {
                 Some(0) => return Ok(()),
                 Some(NOT_MARKED) if held.has_started => return Ok(()),
                 _ => tokio::time::sleep(Duration::from_millis(RETRY_INTERVAL_MS)).await,
@@ -159,11 +161,11 @@ pub(super) async fn open(
     way: Ability,
     program: String,
 ) -> Result<(RecordExec, Link), Problem> {
-    let caller = Caller::of(&node.membership(), principal);
-    let found = node.control.read_with_history(move |state| target(state, task, way, &caller)).await?;
+    let caller = Caller::of(&node.live.membership(), principal);
+    let found = node.live.control.read_with_history(move |state| target(state, task, way, &caller)).await?;
     let Some(Target { held, tenant, refusal, unmarked }) = found else {
         // The task may not exist.
-        grey_server::views::facts(node, task).await?;
+        grey_server::views::facts(&node.stored, task).await?;
         return Err(not_running(task));
     };
     refusal.map_or(Ok(()), Err)?;
@@ -174,9 +176,9 @@ pub(super) async fn open(
     let attempt = held.attempt;
     let marks = stream::iter(unmarked).map(|task| mark_member(node, AttemptId { task, ..attempt }));
     marks.buffer_unordered(CONCURRENT_MARKS).try_collect::<()>().await?;
-    let link = link(node, &held).await?;
+    let link = link(&node.workers, &held).await?;
     let event = if way == Ability::Channel { ExecEvent::ChannelOpened } else { ExecEvent::Begun };
     let record = RecordExec { tenant, attempt, program, event };
-    node.control.propose(Command::RecordExec(record.clone())).await?;
+    node.live.control.propose(Command::RecordExec(record.clone())).await?;
     Ok((record, link))
 }

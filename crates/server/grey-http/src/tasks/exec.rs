@@ -99,13 +99,13 @@ pub(crate) async fn exec(
         link.input.send(piece).await.map_err(|_| invalid("the task has ended"))?;
     }
     let (answers, response) = channel::<Result<Bytes, core::convert::Infallible>>(PIECES_WAITING);
-    let open = node.activity.enter();
+    let open = node.monitoring.activity.enter();
     spawn_future(on_same_behalf(async move {
         let exit_code = carry(body, link, &answers, session).await;
         let event =
             if ability == Ability::Channel { ExecEvent::ChannelClosed } else { ExecEvent::Ended(exit_code) };
         let record = RecordExec { event, ..record };
-        if let Err(problem) = node.control.propose(Command::RecordExec(record)).await {
+        if let Err(problem) = node.live.control.propose(Command::RecordExec(record)).await {
             tracing::warn!(task = %id, reason = problem.detail, "the exit of a program inside a task was not recorded");
         }
         drop(open);

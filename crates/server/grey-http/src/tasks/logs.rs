@@ -17,7 +17,7 @@ use grey_node::spawn::spawn_blocking;
 use grey_proof::Digest;
 use grey_server::auth::Principal;
 use grey_server::history::reports::LastReport;
-use grey_server::node::Node;
+use grey_server::node::{Monitoring, Node};
 use grey_server::remote_logs::RemoteLogs;
 use grey_server::retention::Class;
 use grey_server::views;
@@ -73,12 +73,12 @@ pub(crate) async fn logs(
         if wanted.is_none()
             && let Some((attempt, source)) = running(&node, id, stream).await?
         {
-            return Ok(of(attempt, typed(MEDIA_TYPE, pieces(&node, source, offset, None))));
+            return Ok(of(attempt, typed(MEDIA_TYPE, pieces(&node.monitoring, source, offset, None))));
         }
         let begun = Instant::now();
         while wanted.is_none()
             && begun.elapsed() < STOP_REPORT_TIMEOUT
-            && views::facts(&node, id).await?.is_stopping()
+            && views::facts(&node.stored, id).await?.is_stopping()
         {
             tokio::time::sleep(MIN_POLL_INTERVAL).await;
         }
@@ -93,13 +93,13 @@ pub(crate) async fn logs(
         .hint("leave out `attempt`; to begin after an attempt, give `after`");
         return Err(Refusal(problem));
     }
-    let _open = node.activity.enter();
+    let _open = node.monitoring.activity.enter();
     let mut session = Session::open(&node, principal).await?;
     let (mut wait, mut seen) = (MIN_POLL_INTERVAL, 0);
     loop {
         session.check()?;
-        let facts = views::facts(&node, id).await?;
-        let status = views::task_status(&node, &facts, &mut LastReport::default())?;
+        let facts = views::facts(&node.stored, id).await?;
+        let status = views::task_status(&node.stored, &facts, &mut LastReport::default())?;
         // The output of a cancelled attempt is stored only with the report of its stop.
         let ended = status.ended() && !facts.is_stopping();
         // A reader that continues gets each attempt, also if it is slower than the task's retries.
@@ -116,7 +116,10 @@ pub(crate) async fn logs(
                 && let Some((attempt, source)) = running(&node, id, stream).await?
                 && attempt == status.attempt
             {
-                return Ok(of(attempt, typed(MEDIA_TYPE, pieces(&node, source, offset, Some(session)))));
+                return Ok(of(
+                    attempt,
+                    typed(MEDIA_TYPE, pieces(&node.monitoring, source, offset, Some(session))),
+                ));
             }
             let has_result = status.result.as_ref().is_some_and(|result| result.attempt == status.attempt);
             if ended || has_result {
@@ -139,7 +142,7 @@ pub(crate) async fn logs(
         if facts.is_stopping() {
             tokio::time::sleep(wait).await;
         } else {
-            node.control.wait_ended(facts.job, Some(id), wait).await;
+            node.live.control.wait_ended(facts.job, Some(id), wait).await;
         }
         wait = later(wait);
     }
@@ -173,14 +176,14 @@ impl Source {
 
 /// The running attempt, and the source of its stream.
 async fn running(node: &Node, task: TaskId, stream: OutputStream) -> Result<Option<(u32, Source)>, Problem> {
-    let found = node.control.read_with_history(move |state| {
+    let found = node.live.control.read_with_history(move |state| {
         let live = state.live().get(&task)?;
         let worker = state.workers().get(&live.phase.worker()?)?;
         Some((live.epoch, worker.node))
     });
     let Some((epoch, worker)) = found.await? else { return Ok(None) };
     let id = StreamId { attempt: AttemptId { task, epoch }, stream };
-    let source = match (&node.executor, &node.remote_logs) {
+    let source = match (&node.workers.executor, &node.workers.remote_logs) {
         (Some(executor), _) => executor.tail(id.attempt, stream).map(Source::Here),
         (None, Some(streams)) => {
             // The worker may not have started the attempt yet, or may have finished it.
@@ -206,15 +209,16 @@ async fn kept(
     offset: u64,
 ) -> Result<Response, Refusal> {
     // The output of a cancelled attempt stays readable, although its result was refused.
-    let stopped = views::stopped_attempt(node, id, wanted)?;
-    let ended = views::ended_attempt(node, id, wanted).await;
+    let stopped = views::stopped_attempt(&node.stored, id, wanted)?;
+    let ended = views::ended_attempt(&node.stored, id, wanted).await;
     let (facts, attempt) = match (ended, stopped) {
         (Ok((facts, attempt)), Some(stopped)) if stopped.epoch > attempt.found.epoch => {
-            (facts, LastReport::default().attempt(&node.records, stopped)?)
+            (facts, LastReport::default().attempt(&node.stored.records, stopped)?)
         }
-        (Err(problem), Some(stopped)) if problem.code == ErrorCode::NotFound => {
-            (views::facts(node, id).await?, LastReport::default().attempt(&node.records, stopped)?)
-        }
+        (Err(problem), Some(stopped)) if problem.code == ErrorCode::NotFound => (
+            views::facts(&node.stored, id).await?,
+            LastReport::default().attempt(&node.stored.records, stopped)?,
+        ),
         (ended, _) => ended?,
     };
     let (run, _) = attempt.run().ok_or_else(|| views::no_such("task", id))?;
@@ -226,9 +230,9 @@ async fn kept(
 }
 
 /// The stream's data from `offset`. With a session, the body follows the stream until its end.
-fn pieces(node: &Arc<Node>, source: Source, offset: u64, session: Option<Session>) -> Body {
+fn pieces(monitoring: &Arc<Monitoring>, source: Source, offset: u64, session: Option<Session>) -> Body {
     // An open response keeps the node from being idle.
-    let open = node.activity.enter();
+    let open = monitoring.activity.enter();
     let begin = (source, offset, false, (session, open));
     Body::from_stream(stream::unfold(begin, move |(source, mut offset, ended, mut held)| async move {
         if ended {

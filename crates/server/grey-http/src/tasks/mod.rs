@@ -33,7 +33,7 @@ use grey_node::clock::wall_ms;
 use grey_proof::{LeafSalts, Proof};
 use grey_server::auth::Principal;
 use grey_server::history::reports::LastReport;
-use grey_server::node::Node;
+use grey_server::node::{Node, StoredWork};
 use grey_server::problems::content_refused;
 use grey_server::proofs::ResultProofs;
 use grey_server::retention::Class;
@@ -46,6 +46,7 @@ use grey_server::views::verdicts;
 use super::jobs::{cancel_command, change_timeout, has_ended, propose_cancel, task_page, task_state};
 use super::query::{Parameters, page, wait};
 use super::reply::{Refusal, json, parse, typed, value, whole};
+use crate::part::Part;
 
 pub(super) fn epoch(query: &Parameters) -> Result<Option<u32>, Refusal> {
     query.get("attempt").map(|text| value("attempt", text)).transpose()
@@ -60,8 +61,8 @@ pub(crate) async fn list(
     let from = query.get("from").map(|text| value::<TaskId>("from", text)).transpose()?.unwrap_or_default();
     let limit = page(&query)?;
     let state = task_state(&query)?;
-    let (found, next) = views::facts_of_live(&node, from, limit, principal.visible(), state).await?;
-    task_page(&node, principal.scope(), &found, next, state).await
+    let (found, next) = views::facts_of_live(&node.live, from, limit, principal.visible(), state).await?;
+    task_page(&node.stored, principal.scope(), &found, next, state).await
 }
 
 /// The resources that a task asks for, and the limits of its attempts.
@@ -100,28 +101,29 @@ pub(crate) async fn show(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    let mut facts = views::facts(&node, id).await?;
+    let mut facts = views::facts(&node.stored, id).await?;
     if let Some(longest) = wait(&query)? {
         let _waiter = node.waiters.enter(facts.job);
-        node.control.wait_ended(facts.job, Some(id), longest).await;
-        facts = views::facts(&node, id).await?;
+        node.live.control.wait_ended(facts.job, Some(id), longest).await;
+        facts = views::facts(&node.stored, id).await?;
     }
-    let (mut status, attempt) = views::status_and_attempt(&node, &facts, &mut LastReport::default())?;
-    status.verification = verdicts::of_task(&node, id).await?;
+    let (mut status, attempt) = views::status_and_attempt(&node.stored, &facts, &mut LastReport::default())?;
+    status.verification = verdicts::of_task(&node.stored, id).await?;
     status.resources = Some(resources(&facts.spec));
-    status.dropped_checkpoint = views::dropped_checkpoint(&node, &facts)?;
-    status.item = TaskItems::default().of(&node, &facts).await;
+    status.dropped_checkpoint = views::dropped_checkpoint(&node.stored, &facts)?;
+    status.item = TaskItems::default().of(&node.stored, &facts).await;
     status.filled_command = views::task_item::filled_command(&facts.spec, status.item.as_deref());
     views::health::add_to_reason(&node, id, &mut status.reason).await?;
     if status.state == "running" {
         let tolerance = node
+            .live
             .control
             .read_local(move |replica| replica.state().tolerance(id).map(|tolerance| tolerance.longest_ms));
         status.tolerance_ms = tolerance.await?;
-        views::add_running_times(&node, core::slice::from_mut(&mut status)).await?;
+        views::add_running_times(&node.stored, core::slice::from_mut(&mut status)).await?;
     }
     if let Some(attempt) = attempt {
-        note_shown(&node, principal.scope(), id, &attempt);
+        note_shown(&node.stored, principal.scope(), id, &attempt);
     }
     json(&status)
 }
@@ -140,16 +142,16 @@ pub(crate) async fn explain(
 
 /// `GET /v1/tasks/{id}/result`.
 pub(crate) async fn result(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    let (facts, attempt) = views::attempt_with_files(&node, id, epoch(&query)?).await?;
-    note_shown(&node, principal.scope(), id, &attempt);
+    let (facts, attempt) = views::attempt_with_files(&stored, id, epoch(&query)?).await?;
+    note_shown(&stored, principal.scope(), id, &attempt);
     let damaged = || Problem::new(ErrorCode::Internal, "the report does not contain the attempt");
-    json(&views::task_result(&node, id, facts.job, &attempt).ok_or_else(damaged)?)
+    json(&views::task_result(&stored.live, id, facts.job, &attempt).ok_or_else(damaged)?)
 }
 
 /// `GET /v1/tasks/{id}/outputs/{number}`.
@@ -158,20 +160,20 @@ pub(crate) async fn output(
     Path((id, number)): Path<(String, String)>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let (facts, content, offset) = output_file(&node, &id, &number, &query).await?;
+    let (facts, content, offset) = output_file(&node.stored, &id, &number, &query).await?;
     serve(&node, &facts, Class::Results, &content, offset).await
 }
 
 /// The task, the output file and the offset that a request names.
 async fn output_file(
-    node: &Node,
+    stored: &StoredWork,
     id: &str,
     number: &str,
     query: &Parameters,
 ) -> Result<(views::TaskFacts, Content, u64), Refusal> {
     let id: TaskId = value("id", id)?;
     let number: usize = value("number", number)?;
-    let (facts, attempt) = views::attempt_with_files(node, id, epoch(query)?).await?;
+    let (facts, attempt) = views::attempt_with_files(stored, id, epoch(query)?).await?;
     let file = attempt.run().and_then(|(run, _)| run.finished.result.files.get(number));
     let file = file.ok_or_else(|| views::no_such("output file", format!("{number} of task {id}")))?;
     let offset = query.get("offset").map(|text| value::<u64>("offset", text)).transpose()?.unwrap_or(0);
@@ -195,7 +197,7 @@ pub(super) async fn serve(
                                 has lost it. `grey job rerun --task` runs the task again; a cached task needs a \
                                 new submission with `--cache=refresh`";
     let what = if class == Class::Logs { "the log" } else { "the output file" };
-    node.retention.must_not_be_deleted(facts.job, format_args!("{what} of task {}", facts.task))?;
+    node.stored.retention.must_not_be_deleted(facts.job, format_args!("{what} of task {}", facts.task))?;
     match content {
         Content::Inline(bytes) => {
             let from = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
@@ -209,16 +211,16 @@ pub(super) async fn serve(
             Err(Refusal(problem.hint("GET /v1/tasks/{id}/outputs has them as an archive")))
         }
         // The file may stay for longer, for example if an upload has promised it to another client.
-        Content::Blob(_) if has_expired(node, facts, class) => {
-            Err(Refusal(node.retention.not_retained(format!("{what} of task {}", facts.task), class)))
+        Content::Blob(_) if has_expired(&node.stored, facts, class) => {
+            Err(Refusal(node.stored.retention.not_retained(format!("{what} of task {}", facts.task), class)))
         }
         Content::Blob(blob) => {
             crate::metered::take_for_download(blob.size_bytes)?;
             let opened = async {
                 if class == Class::Logs && blob.size_bytes <= MAX_VERIFIED_AHEAD_BYTES {
-                    node.blobs.verify(&blob.digest).await?;
+                    node.stored.blobs.verify(&blob.digest).await?;
                 }
-                node.blobs.reader(&blob.digest, offset).await
+                node.stored.blobs.reader(&blob.digest, offset).await
             };
             let (_, pieces) = opened.await.map_err(|error| {
                 tracing::error!(%error, "reading a blob failed");
@@ -231,7 +233,7 @@ pub(super) async fn serve(
                 })
             })?;
             // A blob that turns out damaged ends the response early, so the client sees a broken connection.
-            let open = node.activity.enter();
+            let open = node.monitoring.activity.enter();
             let pieces = pieces.map(move |piece| {
                 // An open response keeps the node from being idle.
                 let _reading = &open;
@@ -246,8 +248,8 @@ pub(super) async fn serve(
 }
 
 /// Whether the retention time of a class of the task's job is over.
-fn has_expired(node: &Node, facts: &views::TaskFacts, class: Class) -> bool {
-    node.retention.has_expired(&node.records, facts.ended_at_ms, class)
+fn has_expired(stored: &StoredWork, facts: &views::TaskFacts, class: Class) -> bool {
+    stored.retention.has_expired(&stored.records, facts.ended_at_ms, class)
 }
 
 /// `GET /v1/tasks/{id}/proof`.
@@ -257,8 +259,8 @@ pub(crate) async fn proof(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    let (_, attempt) = views::ended_attempt(&node, id, epoch(&query)?).await?;
-    let bundle = ResultProofs::new(&node.prover, &node.records).single(id, &attempt).await?;
+    let (_, attempt) = views::ended_attempt(&node.stored, id, epoch(&query)?).await?;
+    let bundle = ResultProofs::new(&node.keys.prover, &node.stored.records).single(id, &attempt).await?;
     let media_type = match bundle {
         Proof::V1(_) => "application/vnd.grey.proof.v1+json",
         Proof::V2(_) => "application/vnd.grey.proof.v2+json",
@@ -268,12 +270,12 @@ pub(crate) async fn proof(
 
 /// `GET /v1/tasks/{id}/exec-key`.
 pub(crate) async fn exec_key(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Path(id): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    let (_, attempt) = views::ended_attempt(&node, id, epoch(&query)?).await?;
+    let (_, attempt) = views::ended_attempt(&stored, id, epoch(&query)?).await?;
     let exec_key = attempt.run().and_then(|(run, offset)| Some(run.context.as_ref()?.exec_key_of(offset)));
     let damaged = || Problem::new(ErrorCode::Internal, "the report does not contain the attempt");
     let (signed, leaf) = (&attempt.report.signed, attempt.signed_leaf());
@@ -291,61 +293,61 @@ pub(crate) async fn exec_key(
 
 /// `POST /v1/tasks/{id}/cancel`.
 pub(crate) async fn cancel(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
-    let cancel = |tenant, task| cancel_command(&node, &principal, tenant, Target::Task(task));
-    cancel_by(&node, value("id", &id)?, cancel).await
+    let cancel = |tenant, task| cancel_command(&stored.live, &principal, tenant, Target::Task(task));
+    cancel_by(&stored, value("id", &id)?, cancel).await
 }
 
 /// `POST /v1/tasks/{id}/interrupt`.
 pub(crate) async fn interrupt(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let interrupt =
         |tenant, task| Command::KeyboardInterrupt(KeyboardInterrupt { tenant, task, wall_ms: wall_ms() });
-    cancel_by(&node, value("id", &id)?, interrupt).await
+    cancel_by(&stored, value("id", &id)?, interrupt).await
 }
 
 async fn cancel_by(
-    node: &Node,
+    stored: &StoredWork,
     task: TaskId,
     command: impl Fn(TenantId, TaskId) -> Command,
 ) -> Result<Response, Refusal> {
-    let facts = views::facts(node, task).await?;
-    if views::task_status(node, &facts, &mut LastReport::default())?.ended() && !facts.is_stopping() {
+    let facts = views::facts(stored, task).await?;
+    if views::task_status(stored, &facts, &mut LastReport::default())?.ended() && !facts.is_stopping() {
         return json(&CancelResponse { cancelled: 0, already_ended: 1 });
     }
-    propose_cancel(node, command(facts.info.tenant, task)).await
+    propose_cancel(&stored.live, command(facts.info.tenant, task)).await
 }
 
 /// `POST /v1/tasks/{id}/timeout`.
 pub(crate) async fn timeout(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Path(id): Path<String>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
     let request = parse(&whole(body)?, "the timeout")?;
-    let facts = views::facts(&node, id).await?;
-    if views::task_status(&node, &facts, &mut LastReport::default())?.ended() {
+    let facts = views::facts(&stored, id).await?;
+    if views::task_status(&stored, &facts, &mut LastReport::default())?.ended() {
         return Err(has_ended("task", id));
     }
-    change_timeout(&node, facts.info.tenant, Target::Task(id), request).await
+    change_timeout(&stored.live, facts.info.tenant, Target::Task(id), request).await
 }
 
 /// `POST /v1/tasks/{id}/requeue`.
 pub(crate) async fn requeue(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let task: TaskId = value("id", &id)?;
-    let facts = views::facts(&node, task).await?;
+    let facts = views::facts(&stored, task).await?;
     must_be_or_operate(
-        &node,
+        &stored.live,
         &principal,
         facts.spec.options.run_as.as_ref(),
         &format!("task {task}"),
@@ -353,12 +355,12 @@ pub(crate) async fn requeue(
     )?;
     match facts.live_state() {
         Some("running") => {
-            node.control.propose(Command::Requeue(Requeue { tenant: facts.info.tenant, task })).await?
+            stored.live.control.propose(Command::Requeue(Requeue { tenant: facts.info.tenant, task })).await?
         }
         Some(_) => {
             return Err(Problem::new(ErrorCode::Conflict, format!("task {task} is already waiting")).into());
         }
         None => return Err(has_ended("task", task)),
     };
-    json(&views::task_status(&node, &views::facts(&node, task).await?, &mut LastReport::default())?)
+    json(&views::task_status(&stored, &views::facts(&stored, task).await?, &mut LastReport::default())?)
 }

@@ -1,10 +1,9 @@
 //! The outputs of a task as blobs, for clients that name all content by its digest.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{BlobCreated, ErrorCode, OutputBlobs, OutputEntry, Problem};
@@ -13,11 +12,12 @@ use grey_directory::{Blob, Entry, Kind, MAX_PACK_BYTES, Order, entries_of, walk_
 use grey_node::blobs::directories;
 use grey_proof::DIRECTORY_MARK;
 use grey_server::auth::{Principal, Scope};
-use grey_server::node::Node;
+use grey_server::node::StoredWork;
 use grey_server::retention::Class;
 use grey_server::submission::{claims, outputs};
 use grey_server::views;
 
+use crate::part::Part;
 use crate::reply::{Refusal, json, value};
 
 /// Blobs that are stored at the same time.
@@ -35,7 +35,7 @@ fn kind_of(content: &Content, executable: bool) -> Kind<'_> {
 
 /// Keeps the content of some entries, and returns them as the API shows them.
 async fn keep(
-    node: &Node,
+    stored: &StoredWork,
     (scope, facts): (Scope, &views::TaskFacts),
     retained: Retained,
     entries: &[Entry<'_>],
@@ -58,16 +58,16 @@ async fn keep(
         shown.push(OutputEntry { path: text(path)?, file, executable, link });
         blobs.extend(content.filter(|(blob, _)| blob.size_bytes > 0));
     }
-    claims::learn(node, scope, blobs.keys().map(|blob| blob.digest).collect()).await?;
+    claims::learn(stored, scope, blobs.keys().map(|blob| blob.digest).collect()).await?;
     let all = blobs.keys().map(|&Blob { digest, size_bytes }| BlobReference { digest, size_bytes }).collect();
     let kept: Vec<_> = blobs
         .into_iter()
         .map(|(Blob { digest, size_bytes }, bytes)| {
-            outputs::keep_as_blob(node, scope, facts.job, BlobReference { digest, size_bytes }, bytes)
+            outputs::keep_as_blob(stored, scope, facts.job, BlobReference { digest, size_bytes }, bytes)
         })
         .collect();
     stream::iter(kept).buffer_unordered(CONCURRENT_BLOBS).try_collect::<()>().await?;
-    outputs::claim(node, facts, retained, all).await.map(|()| shown)
+    outputs::claim(stored, facts, retained, all).await.map(|()| shown)
 }
 
 fn gone(error: impl std::fmt::Display) -> Problem {
@@ -76,23 +76,23 @@ fn gone(error: impl std::fmt::Display) -> Problem {
 
 /// `POST /v1/tasks/{id}/blobs`.
 pub(crate) async fn create(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
 ) -> Result<Response, Refusal> {
     let task: TaskId = value("id", &id)?;
-    let (facts, attempt) = views::ended_attempt(&node, task, None).await?;
+    let (facts, attempt) = views::ended_attempt(&stored, task, None).await?;
     let (owner, what) = ((principal.scope(), &facts), format!("the output of task {task}"));
-    node.retention.must_not_be_deleted(facts.job, &what)?;
+    stored.retention.must_not_be_deleted(facts.job, &what)?;
     let result = attempt.result().ok_or_else(|| gone("its report lacks the attempt"))?;
     // Another tenant may keep the same content for longer.
     for class in result.blobs().map(|(is_stream, _)| if is_stream { Class::Logs } else { Class::Results }) {
-        if node.retention.has_expired(&node.records, facts.ended_at_ms, class) {
-            return Err(node.retention.not_retained(what, class).into());
+        if stored.retention.has_expired(&stored.records, facts.ended_at_ms, class) {
+            return Err(stored.retention.not_retained(what, class).into());
         }
     }
     keep(
-        &node,
+        &stored,
         owner,
         Retained::Logs,
         &[&result.stdout, &result.stderr].map(|log| Entry { path: b"", kind: kind_of(log, false) }),
@@ -109,12 +109,12 @@ pub(crate) async fn create(
             })
             .collect();
         listed.sort_by(|one, next| walk_order(one.path, next.path));
-        return json(&OutputBlobs { entries: keep(&node, owner, Retained::Results, &listed).await? });
+        return json(&OutputBlobs { entries: keep(&stored, owner, Retained::Results, &listed).await? });
     };
     let (mut entries, mut order) = (Vec::new(), Order::default());
-    let index = directories::index(&node.blobs, directory).await.map_err(gone)?;
+    let index = directories::index(&stored.blobs, directory).await.map_err(gone)?;
     for pack in &index.packs {
-        let pack = directories::read(&node.blobs, &pack.digest, MAX_PACK_BYTES).await.map_err(gone)?;
+        let pack = directories::read(&stored.blobs, &pack.digest, MAX_PACK_BYTES).await.map_err(gone)?;
         entries_of(&pack).flatten().try_for_each(|entry| directories::take_for(&entry))?;
         let packed = entries_of(&pack).collect::<Result<Vec<_>, _>>().map_err(gone)?;
         packed.iter().try_for_each(|entry| order.add(entry)).map_err(gone)?;
@@ -125,7 +125,7 @@ pub(crate) async fn create(
         {
             return Err(gone("a pack names a file that its index lacks").into());
         }
-        entries.extend(keep(&node, owner, Retained::Results, &packed).await?);
+        entries.extend(keep(&stored, owner, Retained::Results, &packed).await?);
     }
     json(&OutputBlobs { entries })
 }

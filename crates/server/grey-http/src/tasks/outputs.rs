@@ -13,7 +13,7 @@ use grey_api::{BlobParts, ErrorCode, Problem};
 use grey_core::{Content, TaskId};
 use grey_node::blobs::directories;
 use grey_node::spawn::spawn_blocking;
-use grey_server::node::Node;
+use grey_server::node::{Node, StoredWork};
 use grey_server::problems::{batch_refused, content_refused};
 use grey_server::retention::Class;
 use grey_server::views;
@@ -21,6 +21,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{epoch, has_expired, output_file};
+use crate::part::Part;
 use crate::query::Parameters;
 use crate::reply::{Refusal, json, typed, value};
 
@@ -47,7 +48,7 @@ pub(crate) async fn archive(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    let (facts, attempt) = views::attempt_with_files(&node, id, epoch(&query)?).await?;
+    let (facts, attempt) = views::attempt_with_files(&node.stored, id, epoch(&query)?).await?;
     let directory = attempt.run().and_then(|(run, _)| run.finished.result.directory()).ok_or_else(|| {
         Problem::new(
             ErrorCode::NotFound,
@@ -56,18 +57,18 @@ pub(crate) async fn archive(
         .hint("read each one from /v1/tasks/{id}/outputs/{number}")
     })?;
     let what = format!("the output directory of task {id}");
-    node.retention.must_not_be_deleted(facts.job, &what)?;
-    if has_expired(&node, &facts, Class::Results) {
-        return Err(Refusal(node.retention.not_retained(what, Class::Results)));
+    node.stored.retention.must_not_be_deleted(facts.job, &what)?;
+    if has_expired(&node.stored, &facts, Class::Results) {
+        return Err(Refusal(node.stored.retention.not_retained(what, Class::Results)));
     }
-    let index = directories::index(&node.blobs, directory).await;
+    let index = directories::index(&node.stored.blobs, directory).await;
     let index = index
         .map_err(|error| Problem::new(ErrorCode::Internal, format!("{what} cannot be read: {error}")))?;
     // The thread holds a pack and the pieces that wait, which can be a copy of it.
     let pack_bytes = index.packs.iter().map(|pack| pack.size_bytes as usize).max().unwrap_or(0);
     grey_node::memory::take(2 * (pack_bytes + PIECES_WAITING * PIECE_BYTES))?;
     let ((pieces, body), runtime) = (channel(PIECES_WAITING), tokio::runtime::Handle::current());
-    let (blobs, open) = (node.blobs.clone(), node.activity.enter());
+    let (blobs, open) = (node.stored.blobs.clone(), node.monitoring.activity.enter());
     spawn_blocking(move || {
         // An open response keeps the node from being idle.
         let _open = open;
@@ -84,12 +85,12 @@ pub(crate) async fn archive(
 
 /// `GET /v1/tasks/{id}/output-batch`.
 pub(crate) async fn batch(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Path(id): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    let (facts, attempt) = views::attempt_with_files(&node, id, epoch(&query)?).await?;
+    let (facts, attempt) = views::attempt_with_files(&stored, id, epoch(&query)?).await?;
     let (mut contents, mut blobs, mut size_bytes) = (Vec::new(), BTreeSet::new(), 0u64);
     for number in query.get("numbers").into_iter().flat_map(|numbers| numbers.split(',')) {
         let number: usize = value("numbers", number)?;
@@ -106,14 +107,14 @@ pub(crate) async fn batch(
         contents.push(file.content.clone());
     }
     let what = format!("an output file of task {id}");
-    node.retention.must_not_be_deleted(facts.job, &what)?;
-    if !blobs.is_empty() && has_expired(&node, &facts, Class::Results) {
-        return Err(Refusal(node.retention.not_retained(what, Class::Results)));
+    stored.retention.must_not_be_deleted(facts.job, &what)?;
+    if !blobs.is_empty() && has_expired(&stored, &facts, Class::Results) {
+        return Err(Refusal(stored.retention.not_retained(what, Class::Results)));
     }
     grey_node::memory::take(size_bytes as usize)?;
     let unreadable =
         |reason: String| Problem::new(ErrorCode::Internal, format!("{what} cannot be read: {reason}"));
-    let found = node.blobs.read_batch(blobs).await.map_err(|error| unreadable(error.to_string()))?;
+    let found = stored.blobs.read_batch(blobs).await.map_err(|error| unreadable(error.to_string()))?;
     let files = contents.into_iter().map(|content| match content {
         Content::Inline(bytes) => Some(Bytes::from(bytes)),
         blob => found.get(&blob.digest()).filter(|bytes| bytes.len() as u64 == blob.size_bytes()).cloned(),
@@ -125,18 +126,18 @@ pub(crate) async fn batch(
 
 /// `GET /v1/tasks/{id}/outputs/{number}/parts`.
 pub(crate) async fn parts(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Path((id, number)): Path<(String, String)>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let (facts, content, offset) = output_file(&node, &id, &number, &query).await?;
+    let (facts, content, offset) = output_file(&stored, &id, &number, &query).await?;
     let mut answer = BlobParts { size_bytes: content.size_bytes(), parts: Vec::new() };
     // The request for the file itself explains a refusal.
     let is_kept =
-        !node.retention.applied.is_deleted(facts.job) && !has_expired(&node, &facts, Class::Results);
+        !stored.retention.applied.is_deleted(facts.job) && !has_expired(&stored, &facts, Class::Results);
     if is_kept && let Content::Blob(blob) = content {
         answer.parts =
-            node.blobs.parts_of_output(facts.task, blob.digest, offset).await.map_err(content_refused)?;
+            stored.blobs.parts_of_output(facts.task, blob.digest, offset).await.map_err(content_refused)?;
     }
     json(&answer)
 }

@@ -24,7 +24,7 @@ fn has_commands(query: &Parameters) -> Result<bool, Refusal> {
 /// `GET /v1/tasks/{id}/provenance`.
 pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) -> Result<Response, Refusal> {
     let id: TaskId = value("id", &id)?;
-    json(&on_thread(&node, move |node| export::provenance(node, id)).await?)
+    json(&on_thread(&node, move |node| export::provenance(&node.stored, id)).await?)
 }
 
 /// `GET /v1/tasks/{id}/bundle`.
@@ -35,10 +35,10 @@ pub(crate) async fn bundle(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let (first, has_commands): (TaskId, _) = (value("id", &id)?, has_commands(&query)?);
-    let facts = views::facts(&node, first).await?;
+    let facts = views::facts(&node.stored, first).await?;
     let end = facts.info.tasks.end();
     let last = query.get("last").map(|text| value("last", text)).transpose()?.unwrap_or(TaskId(end.0 - 1));
-    let (permit, job) = (node.reports.take(principal.scope()).await?, facts.job);
+    let (permit, job) = (node.admission.reports.take(principal.scope()).await?, facts.job);
     let (lines, next) = on_thread(&node, move |node| {
         let _permit = permit;
         bundle::page(node, job, Selection { first, last, has_commands })
@@ -74,10 +74,10 @@ pub(crate) async fn export_key(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let named = query.get("tenant").map(String::as_str).filter(|name| !name.is_empty());
-    let (user, _) = submitter_and_suspension(&node.membership(), &principal, named)?;
+    let (user, _) = submitter_and_suspension(&node.live.membership(), &principal, named)?;
     Ok(typed(
         "application/x-pem-file",
-        export_key_pem(&node.prover.export_key(&user.tenant)?.verifying_key()),
+        export_key_pem(&node.keys.prover.export_key(&user.tenant)?.verifying_key()),
     ))
 }
 
@@ -90,13 +90,13 @@ pub(crate) async fn producer(
 ) -> Result<Response, Refusal> {
     let (file, before) =
         (value("digest", &digest)?, query.get("before").map(|text| value("before", text)).transpose()?);
-    let tenant = principal.tenant().map(|tenant| node.tenant_name(tenant));
-    node.control.read_with_history(|_| ()).await?;
-    node.control.wait_for_missing_history().await?;
-    let permit = node.reports.take(principal.scope()).await?;
+    let tenant = principal.tenant().map(|tenant| node.live.tenant_name(tenant));
+    node.live.control.read_with_history(|_| ()).await?;
+    node.live.control.wait_for_missing_history().await?;
+    let permit = node.admission.reports.take(principal.scope()).await?;
     let found = on_thread(&node, move |node| {
         let _permit = permit;
-        producer::find(node, tenant.as_deref(), file, before.unwrap_or(u64::MAX))
+        producer::find(&node.stored, tenant.as_deref(), file, before.unwrap_or(u64::MAX))
     });
     json(&found.await?)
 }

@@ -17,11 +17,11 @@ use crate::reply::{Refusal, json, value};
 /// `GET /v1/tasks/{id}/reads`.
 pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) -> Result<Response, Refusal> {
     let task: TaskId = value("id", &id)?;
-    let (facts, attempt) = views::ended_attempt(&node, task, None).await?;
+    let (facts, attempt) = views::ended_attempt(&node.stored, task, None).await?;
     let what = format!("the list of the reads of task {task}");
-    node.retention.must_not_be_deleted(facts.job, &what)?;
-    if has_expired(&node, &facts, Class::Results) {
-        return Err(node.retention.not_retained(what, Class::Results).into());
+    node.stored.retention.must_not_be_deleted(facts.job, &what)?;
+    if has_expired(&node.stored, &facts, Class::Results) {
+        return Err(node.stored.retention.not_retained(what, Class::Results).into());
     }
     let reads = attempt.result().and_then(|result| result.added.reads.as_ref());
     let Some(reads) = reads.filter(|_| facts.spec.is_watched() || !facts.spec.needs().isolation.is_full())
@@ -30,7 +30,7 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) 
             Problem::new(ErrorCode::NotFound, format!("the reads of task {task} were not recorded"));
         return Err(problem.hint("run it to completion with --cache=refresh, without an image").into());
     };
-    let paths = with_read_list(&node.blobs, &reads.list, |list| {
+    let paths = with_read_list(&node.stored.blobs, &reads.list, |list| {
         let shown = |(path, kind, size_bytes): (&[u8], &str, _)| ReadPath {
             path: String::from_utf8_lossy(path).into_owned(),
             kind: kind.to_owned(),

@@ -14,12 +14,13 @@ use grey_api::{ErrorCode, Problem, SignedResultList, Subject, VerificationsReque
 use grey_core::{AttemptPointer, NodeRole, NodeStanding, TaskId, TenantId};
 use grey_proof::Digest;
 use grey_server::auth::{Principal, Scope};
-use grey_server::node::Node;
+use grey_server::node::{Node, StoredWork};
 use grey_server::provenance::on_thread;
 use grey_server::views::signed_results;
 use grey_server::{auth, views};
 
 use super::verification::{reexecutions, request_for};
+use crate::part::Part;
 use crate::query::{Parameters, page};
 use crate::reply::{Refusal, json, parse, value, whole};
 use crate::tokens::one_of;
@@ -63,14 +64,14 @@ pub(crate) async fn list(
     Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let tenant = match auth::listed(&node.membership(), &principal, query.get("tenant").map(String::as_str))?
-    {
-        Scope::All => None,
-        Scope::Only(tenant) => Some(tenant),
-        Scope::Nothing => {
-            return Err(Problem::new(ErrorCode::Forbidden, "the token belongs to no tenant").into());
-        }
-    };
+    let tenant =
+        match auth::listed(&node.live.membership(), &principal, query.get("tenant").map(String::as_str))? {
+            Scope::All => None,
+            Scope::Only(tenant) => Some(tenant),
+            Scope::Nothing => {
+                return Err(Problem::new(ErrorCode::Forbidden, "the token belongs to no tenant").into());
+            }
+        };
     let (cursor, limit, named) = (query.get("cursor"), page(&query)?, query.get("worker").cloned());
     let from = cursor.map_or("0.0", String::as_str).split_once('.').and_then(|(position, leaf)| {
         Some(AttemptPointer { position: position.parse().ok()?, leaf: leaf.parse().ok()? })
@@ -80,11 +81,11 @@ pub(crate) async fn list(
             .field("cursor")
     })?;
     let workers =
-        node.control.read_with_history(move |state| signers(state, tenant, named.as_deref())).await??;
-    node.control.wait_for_missing_history().await?;
-    let tenant = tenant.map(|tenant| node.tenant_name(tenant));
+        node.live.control.read_with_history(move |state| signers(state, tenant, named.as_deref())).await??;
+    node.live.control.wait_for_missing_history().await?;
+    let tenant = tenant.map(|tenant| node.live.tenant_name(tenant));
     let search = signed_results::Search { workers: workers.keys().copied().collect(), tenant, from, limit };
-    let permit = node.reports.take(principal.scope()).await?;
+    let permit = node.admission.reports.take(principal.scope()).await?;
     let found = on_thread(&node, move |node| {
         let _permit = permit;
         signed_results::page(node, &search)
@@ -100,26 +101,31 @@ pub(crate) async fn list(
 
 /// `GET /v1/jobs/{id}/contradictions`.
 pub(crate) async fn contradictions(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Path(id): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let task = |name: &str| query.get(name).map(|text| value::<TaskId>(name, text)).transpose();
     let tasks = (task("from")?.unwrap_or_default(), task("last")?.unwrap_or(TaskId(u64::MAX)));
-    json(&views::contradictions::page(&node, value("id", &id)?, tasks, page(&query)?).await?)
+    json(&views::contradictions::page(&stored, value("id", &id)?, tasks, page(&query)?).await?)
 }
 
-async fn verify_one(node: &Node, principal: &Principal, task: TaskId, count: u16) -> Result<(), Refusal> {
+async fn verify_one(
+    stored: &StoredWork,
+    principal: &Principal,
+    task: TaskId,
+    count: u16,
+) -> Result<(), Refusal> {
     // The path names no task, so the middleware has checked none.
-    if !views::tenant_of_task(node, task).await?.is_some_and(|tenant| principal.scope().has(tenant)) {
+    if !views::tenant_of_task(stored, task).await?.is_some_and(|tenant| principal.scope().has(tenant)) {
         return Err(auth::not_there(Subject::Task, &task.to_string()).into());
     }
-    request_for(node, principal, task, count).await
+    request_for(stored, principal, task, count).await
 }
 
 /// `POST /v1/verifications`.
 pub(crate) async fn verify(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Extension(principal): Extension<Principal>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
@@ -137,7 +143,8 @@ pub(crate) async fn verify(
             answer.deferred.extend(part.iter().map(TaskId::to_string));
             continue;
         }
-        let requests: Vec<_> = part.iter().map(|task| verify_one(&node, &principal, *task, count)).collect();
+        let requests: Vec<_> =
+            part.iter().map(|task| verify_one(&stored, &principal, *task, count)).collect();
         for (task, outcome) in part.iter().zip(join_all(requests).await) {
             match outcome {
                 Ok(()) => answer.requested += 1,

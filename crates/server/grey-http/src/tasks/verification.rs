@@ -13,12 +13,13 @@ use grey_core::{Command, EventKind, Outcome, TaskId, VerifyFields, VerifyTask, l
 use grey_server::auth::person::Caller;
 use grey_server::auth::{Principal, Scope};
 use grey_server::history::reports::LastReport;
-use grey_server::node::Node;
+use grey_server::node::{Monitoring, Node, StoredWork};
 use grey_server::submission::checks::must_have_workers;
 use grey_server::submission::run_as::must_be_or_operate;
 use grey_server::views::verdicts::{compared_one, counted, of_task};
 use grey_server::{auth, views};
 
+use crate::part::Part;
 use crate::query::{Parameters, wait};
 use crate::reply::{Refusal, json, parse, value, whole};
 
@@ -27,13 +28,13 @@ const EVENTS_READ: usize = 256;
 
 /// The facts of an ended task for the request of its verification.
 async fn request(
-    node: &Node,
+    stored: &StoredWork,
     task: TaskId,
     submitter: String,
     reexecutions: u16,
 ) -> Result<VerifyTask, Refusal> {
-    let (facts, attempt) = views::ended_attempt(node, task, None).await?;
-    let state = views::task_status(node, &facts, &mut LastReport::default())?.state;
+    let (facts, attempt) = views::ended_attempt(stored, task, None).await?;
+    let state = views::task_status(stored, &facts, &mut LastReport::default())?.state;
     if !matches!(state.as_str(), "completed" | "failed") {
         let problem = if state == "cancelled" {
             let detail = format!("task {task} was cancelled, so it has no result to verify");
@@ -44,7 +45,7 @@ async fn request(
         };
         return Err(Refusal(problem));
     }
-    let (first, about) = compared_one(node, &facts, attempt).await?;
+    let (first, about) = compared_one(stored, &facts, attempt).await?;
     if first.outcome == Outcome::Infrastructure {
         let detail = format!("task {task} lost its workers, so it has no result to verify");
         return Err(Refusal(
@@ -53,10 +54,11 @@ async fn request(
         ));
     }
     let except = Some((first.node, about.owner.clone()));
-    must_have_workers(node, "workers", (facts.info.tenant, &facts.spec), except, reexecutions.into()).await?;
+    must_have_workers(&stored.live, "workers", (facts.info.tenant, &facts.spec), except, reexecutions.into())
+        .await?;
     // The cache hit of a task with `verify` counts without a verdict of its own.
     let of_hit = about.origin.and(facts.spec.options.reexecutions).map(|_| grey_core::Verdict::Reproduced);
-    let added = VerifyFields { facts: Some(about), earlier: counted(node, task)?.or(of_hit) };
+    let added = VerifyFields { facts: Some(about), earlier: counted(stored, task)?.or(of_hit) };
     Ok(VerifyTask {
         tenant: facts.info.tenant,
         submitter,
@@ -71,7 +73,7 @@ async fn request(
 
 /// `POST /v1/tasks/{id}/verify`.
 pub(crate) async fn verify(
-    State(node): State<Arc<Node>>,
+    Part(stored): Part<StoredWork>,
     Extension(principal): Extension<Principal>,
     Path(id): Path<String>,
     body: Result<Bytes, BytesRejection>,
@@ -80,8 +82,8 @@ pub(crate) async fn verify(
     let body = whole(body)?;
     let request_body: VerifyRequest =
         if body.is_empty() { VerifyRequest::default() } else { parse(&body, "the verification")? };
-    request_for(&node, &principal, task, reexecutions(request_body.workers)?).await?;
-    json(&of_task(&node, task).await?.ok_or_else(|| none(task))?)
+    request_for(&stored, &principal, task, reexecutions(request_body.workers)?).await?;
+    json(&of_task(&stored, task).await?.ok_or_else(|| none(task))?)
 }
 
 pub(super) fn reexecutions(workers: u32) -> Result<u16, Problem> {
@@ -94,18 +96,18 @@ pub(super) fn reexecutions(workers: u32) -> Result<u16, Problem> {
 
 /// Requests the verification of a task, unless a requested one is open.
 pub(super) async fn request_for(
-    node: &Node,
+    stored: &StoredWork,
     principal: &Principal,
     task: TaskId,
     reexecutions: u16,
 ) -> Result<(), Refusal> {
-    if of_task(node, task).await?.is_some_and(|found| found.verdict.is_none() && !found.sampled) {
+    if of_task(stored, task).await?.is_some_and(|found| found.verdict.is_none() && !found.sampled) {
         return Ok(());
     }
-    let facts = views::facts(node, task).await?;
+    let facts = views::facts(stored, task).await?;
     // Re-executions keep the user, because another one would see other files.
     must_be_or_operate(
-        node,
+        &stored.live,
         principal,
         facts.spec.options.run_as.as_ref(),
         &format!("task {task}"),
@@ -113,17 +115,17 @@ pub(super) async fn request_for(
     )?;
     // They exist for as long as another job of their owner has the same ones.
     if facts.spec.options.secret_env.is_some()
-        && !Caller::of(&node.membership(), principal).owns(&facts.info.submitter, &facts.spec)
+        && !Caller::of(&stored.live.membership(), principal).owns(&facts.info.submitter, &facts.spec)
     {
         let owner = &facts.info.submitter;
         let detail = format!("task {task} has the secret variables of {owner}, so you may not verify it");
         return Err(Refusal(Problem::new(ErrorCode::Forbidden, detail).hint(format!("ask {owner}"))));
     }
-    let tenant = node.tenant_name(facts.info.tenant);
+    let tenant = stored.live.tenant_name(facts.info.tenant);
     let named = matches!(principal.scope(), Scope::All).then_some(tenant.as_str());
-    let submitter = auth::submitter_of(&node.membership(), principal, named)?;
-    let request = request(node, task, submitter.name, reexecutions).await?;
-    node.control.propose(Command::VerifyTask(request)).await?;
+    let submitter = auth::submitter_of(&stored.live.membership(), principal, named)?;
+    let request = request(stored, task, submitter.name, reexecutions).await?;
+    stored.live.control.propose(Command::VerifyTask(request)).await?;
     Ok(())
 }
 
@@ -143,22 +145,22 @@ pub(crate) async fn show(
     let begun = Instant::now();
     loop {
         // The reader begins before the state is read, so that no verdict goes unnoticed.
-        let reader = node.events.now();
-        let found = of_task(&node, task).await?.ok_or_else(|| none(task))?;
+        let reader = node.monitoring.events.now();
+        let found = of_task(&node.stored, task).await?.ok_or_else(|| none(task))?;
         let left = longest.saturating_sub(begun.elapsed());
         if found.verdict.is_some() || left.is_zero() {
             return json(&found);
         }
         // The loop checks the time.
-        drop(tokio::time::timeout(left, verdict(&node, task, reader)).await);
+        drop(tokio::time::timeout(left, verdict(&node.monitoring, task, reader)).await);
     }
 }
 
 /// Waits until an event after a reader's place may have the verdict of a task.
-async fn verdict(node: &Node, task: TaskId, mut reader: u64) {
+async fn verdict(monitoring: &Monitoring, task: TaskId, mut reader: u64) {
     loop {
-        node.events.wait(reader).await;
-        let news = node.events.read(&mut reader, EVENTS_READ);
+        monitoring.events.wait(reader).await;
+        let news = monitoring.events.read(&mut reader, EVENTS_READ);
         let is_verdict =
             |kind: &EventKind| matches!(kind, EventKind::Verified { task: of, .. } if *of == task);
         if news.missed > 0 || news.events.iter().any(|(_, event)| is_verdict(&event.kind)) {

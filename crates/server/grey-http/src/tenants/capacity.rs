@@ -67,10 +67,10 @@ pub(crate) async fn show(
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
     let named = query.get("tenant").map(String::as_str);
-    let (user, _) = auth::submitter_and_suspension(&node.membership(), &principal, named)?;
+    let (user, _) = auth::submitter_and_suspension(&node.live.membership(), &principal, named)?;
     let tenant = user.id;
-    let sees_all_jobs = node.membership().has_public_queue || principal.scope() == auth::Scope::All;
-    let read = node.control.read_linearizable(move |replica| {
+    let sees_all_jobs = node.live.membership().has_public_queue || principal.scope() == auth::Scope::All;
+    let read = node.live.control.read_linearizable(move |replica| {
         let (state, mut groups) = (replica.state(), BTreeMap::<EqualWorkers, Vec<String>>::new());
         for (id, worker) in state.workers().iter() {
             if state.serves(*id, tenant) {
@@ -83,13 +83,13 @@ pub(crate) async fn show(
     json(&Capacity {
         tenant: user.tenant,
         user: user.run_as.as_ref().map(grey_server::views::mapped_user),
-        fixed: node.is_local,
+        fixed: node.live.is_local,
         // Clients of 0.5.0 read a missing `placement`, `api_access` or `at_most_once` as false.
         placement: true,
-        partitions: partitions(&node.membership().partitions, groups.keys()),
+        partitions: partitions(&node.live.membership().partitions, groups.keys()),
         api_access: true,
         at_most_once: true,
-        enforces_ownership: is_limited_to_own(&node, &principal, tenant),
+        enforces_ownership: is_limited_to_own(&node.live, &principal, tenant),
         sandbox: Some(user.least_isolation.name().to_owned()),
         host_network: user.least_isolation < SandboxLevel::Full || widest == TaskNetwork::Host,
         workers: groups.into_iter().map(|(equal, names)| EqualWorkers { names, ..equal }).collect(),

@@ -9,7 +9,7 @@ use axum::response::Response;
 use grey_api::{ErrorCode, MemberList, MemberRequest, Problem, TenantAliases, TenantMember};
 use grey_core::{Command, Person, SetTenantAliases, SetTenantMember, TenantId, limits};
 use grey_server::auth::Principal;
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 
 use super::people::person;
 use crate::reply::{Refusal, json, parse, whole};
@@ -22,19 +22,19 @@ pub(crate) async fn set_aliases(
     Path(name): Path<String>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenants::id_of(&node, &principal, &name)?;
+    let tenant = tenants::id_of(&node.live, &principal, &name)?;
     let TenantAliases { aliases } = parse(&whole(body)?, "the aliases")?;
     // The state refuses a list beyond its limits, and the log need not carry more than shows the excess.
     let aliases = aliases.iter().take(limits::TENANT_ALIASES + 1);
     let aliases = aliases.map(|alias| alias.chars().take(limits::NAME_BYTES + 1).collect()).collect();
-    node.control.propose(Command::SetTenantAliases(SetTenantAliases { tenant, aliases })).await?;
+    node.live.control.propose(Command::SetTenantAliases(SetTenantAliases { tenant, aliases })).await?;
     // The path may have had an alias that is gone now.
-    json(&tenants::named(&node, &principal, &node.tenant_name(tenant)).await?)
+    json(&tenants::named(&node, &principal, &node.live.tenant_name(tenant)).await?)
 }
 
-async fn members_of(node: &Node, tenant: TenantId) -> Result<Response, Refusal> {
-    node.control.read_linearizable(|_| ()).await?;
-    let membership = node.membership();
+async fn members_of(live: &LiveState, tenant: TenantId) -> Result<Response, Refusal> {
+    live.control.read_linearizable(|_| ()).await?;
+    let membership = live.membership();
     let shown = |person: &Person| match person {
         Person::Login(name) => Some(TenantMember { name: name.clone(), token: None }),
         Person::Token(id) => {
@@ -53,7 +53,7 @@ pub(crate) async fn list(
     Extension(principal): Extension<Principal>,
     Path(name): Path<String>,
 ) -> Result<Response, Refusal> {
-    members_of(&node, tenants::id_of(&node, &principal, &name)?).await
+    members_of(&node.live, tenants::id_of(&node.live, &principal, &name)?).await
 }
 
 /// `POST /v1/tenants/{name}/members`.
@@ -63,20 +63,21 @@ pub(crate) async fn set(
     Path(name): Path<String>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenants::id_of(&node, &principal, &name)?;
+    let tenant = tenants::id_of(&node.live, &principal, &name)?;
     let MemberRequest { token, login, remove } = parse(&whole(body)?, "the member")?;
     let invalid = |detail: &str| Problem::new(ErrorCode::InvalidRequest, detail).field("token");
     let person = person(&node, token.as_deref(), login.as_deref())?;
     let person = person.ok_or_else(|| invalid("a member needs `token` or `login`"))?;
     if let Person::Token(id) = &person
-        && node.membership().tokens.get(id).is_some_and(|row| row.tenant.is_none_or(|own| own == tenant))
+        && node.live.membership().tokens.get(id).is_some_and(|row| row.tenant.is_none_or(|own| own == tenant))
     {
         let problem =
             invalid("the token belongs to this tenant or to the whole cluster, so it needs no membership");
         return Err(problem.hint("`grey token revoke` ends its access").into());
     }
-    node.control
+    node.live
+        .control
         .propose(Command::SetTenantMember(SetTenantMember { tenant, person, is_member: !remove }))
         .await?;
-    members_of(&node, tenant).await
+    members_of(&node.live, tenant).await
 }

@@ -19,7 +19,7 @@ pub(crate) async fn show(
     headers: HeaderMap,
 ) -> Result<Response, Refusal> {
     let scope = principal.scope();
-    let sample = node.control.read_linearizable(move |replica| {
+    let sample = node.live.control.read_linearizable(move |replica| {
         let state = replica.state();
         let tenants = state.tenants().keys().filter(|id| scope.has(**id));
         tenants.filter_map(|id| TenantMetrics::of(state, *id)).collect::<Vec<_>>()

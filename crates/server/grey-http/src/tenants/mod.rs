@@ -25,7 +25,7 @@ use grey_core::{
     Answer, Command, CreateTenant, Resources, SetTenantSuspended, TaskDefaults, Tenant, TenantId,
 };
 use grey_server::auth::{Principal, Visible, unknown_tenant};
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 use quota::Change;
 
 use super::reply::{Refusal, json, parse, whole};
@@ -86,8 +86,8 @@ fn status(
 
 /// The tenants of a scope in the current state, sorted by name.
 async fn of_scope(node: &Node, scope: Visible) -> Result<Vec<TenantStatus>, Problem> {
-    let rate = node.configured_rate;
-    let found = node.control.read_linearizable(move |replica| {
+    let rate = node.admission.configured_rate;
+    let found = node.live.control.read_linearizable(move |replica| {
         let state = replica.state();
         let tenants = state.tenants().iter().filter(|(id, _)| scope.has(**id));
         let mut found: Vec<_> = tenants.map(|(id, tenant)| status(state, *id, tenant, rate)).collect();
@@ -103,7 +103,7 @@ async fn of_scope(node: &Node, scope: Visible) -> Result<Vec<TenantStatus>, Prob
 
 pub(super) async fn named(node: &Node, principal: &Principal, name: &str) -> Result<TenantStatus, Refusal> {
     let found = of_scope(node, principal.visible()).await?.into_iter().find(|tenant| tenant.is_called(name));
-    found.ok_or_else(|| Refusal(unknown_tenant(&node.membership(), principal, Some(name))))
+    found.ok_or_else(|| Refusal(unknown_tenant(&node.live.membership(), principal, Some(name))))
 }
 
 /// `GET /v1/tenants`.
@@ -121,7 +121,7 @@ pub(crate) async fn show(
     Path(name): Path<String>,
 ) -> Result<Response, Refusal> {
     let status = named(&node, &principal, &name).await?;
-    let room = node.control.read_local(move |replica| {
+    let room = node.live.control.read_local(move |replica| {
         let state = replica.state();
         state.tenant_called(&name).map(|id| grey_server::views::room::of_tenant(state, id))
     });
@@ -147,7 +147,7 @@ pub(crate) async fn create(
         let problem = Problem::new(ErrorCode::OutOfBounds, detail).field("name");
         return Err(Refusal(problem.limit(MAX_NAME_BYTES as u64)));
     }
-    if node.membership().tenants.contains_key(&request.name) {
+    if node.live.membership().tenants.contains_key(&request.name) {
         let detail = format!("tenant `{}` already exists", request.name);
         return Err(Refusal(Problem::new(ErrorCode::Conflict, detail).field("name")));
     }
@@ -167,16 +167,16 @@ pub(crate) async fn create(
     let name = request.name.clone();
     let weight_milli = quota.weight_milli().unwrap_or(request.weight_milli);
     let command = CreateTenant { name: request.name, defaults, weight_milli };
-    let created = node.control.propose(Command::CreateTenant(command)).await?;
+    let created = node.live.control.propose(Command::CreateTenant(command)).await?;
     if let (Answer::TenantCreated { tenant }, true) = (created, has_quota) {
-        quota.propose(&node, tenant).await?;
+        quota.propose(&node.live, tenant).await?;
     }
     json(&named(&node, &principal, &name).await?)
 }
 
 /// The tenant of a path, if the principal may see it.
-pub(super) fn id_of(node: &Node, principal: &Principal, name: &str) -> Result<TenantId, Refusal> {
-    let membership = node.membership();
+pub(super) fn id_of(live: &LiveState, principal: &Principal, name: &str) -> Result<TenantId, Refusal> {
+    let membership = live.membership();
     let entry = membership.tenant_called(name).filter(|entry| principal.scope().has(entry.id));
     Ok(entry.ok_or_else(|| unknown_tenant(&membership, principal, Some(name)))?.id)
 }
@@ -189,9 +189,9 @@ pub(crate) async fn change_quota(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let change = Change::of(parse(&whole(body)?, "the quota")?)?;
-    let tenant = id_of(&node, &principal, &name)?;
+    let tenant = id_of(&node.live, &principal, &name)?;
     change.check()?;
-    change.propose(&node, tenant).await?;
+    change.propose(&node.live, tenant).await?;
     json(&named(&node, &principal, &name).await?)
 }
 
@@ -201,8 +201,8 @@ async fn set_suspended(
     name: &str,
     suspended: bool,
 ) -> Result<Response, Refusal> {
-    let tenant = id_of(node, principal, name)?;
-    node.control.propose(Command::SetTenantSuspended(SetTenantSuspended { tenant, suspended })).await?;
+    let tenant = id_of(&node.live, principal, name)?;
+    node.live.control.propose(Command::SetTenantSuspended(SetTenantSuspended { tenant, suspended })).await?;
     json(&named(node, principal, name).await?)
 }
 

@@ -21,9 +21,10 @@ use grey_node::membership::MembershipView;
 use grey_proof::Digest;
 use grey_replica::Replica;
 use grey_request::{refuse, rejected};
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 use grey_server::views::mapped_user;
 
+use crate::part::Part;
 use crate::reply::{Refusal, json, parse, whole};
 use crate::tokens;
 
@@ -62,7 +63,7 @@ pub(crate) fn person(
                     refuse("token", "`token` must be the id of a token, not its name or its secret");
                 return Err(problem.hint("`grey token list` shows the ids"));
             }
-            let ids: Vec<Digest> = node.membership().tokens.keys().copied().collect();
+            let ids: Vec<Digest> = node.live.membership().tokens.keys().copied().collect();
             tokens::one_of(&ids, given, ("token", "token list"), |id| *id).map(|id| Some(Person::Token(*id)))
         }
     }
@@ -86,9 +87,9 @@ pub(crate) async fn list(State(node): State<Arc<Node>>) -> Result<Response, Refu
     let read = |replica: &Replica| {
         (Vec::from_iter(replica.state().mapped_users().cloned()), replica.state().requires_users())
     };
-    let (mut rows, required) = node.control.read_linearizable(read).await?;
+    let (mut rows, required) = node.live.control.read_linearizable(read).await?;
     rows.sort_by(|one, other| one.user.cmp(&other.user));
-    let (membership, now_ms) = (node.membership(), wall_ms());
+    let (membership, now_ms) = (node.live.membership(), wall_ms());
     let unmapped = membership
         .tokens
         .values()
@@ -111,9 +112,9 @@ pub(crate) async fn map(
     user.check().map_err(|rejection| rejected(&rejection))?;
     let person = person(&node, token.as_deref(), login.as_deref())?;
     let person = person.ok_or_else(|| refuse("token", "the mapping needs `token` or `login`"))?;
-    node.control.propose(Command::MapUser(MapUser { user, person })).await?;
-    let row = row_of(&node, &name).await?.ok_or_else(|| unknown(&name))?;
-    json(&status(&node.membership(), row))
+    node.live.control.propose(Command::MapUser(MapUser { user, person })).await?;
+    let row = row_of(&node.live, &name).await?.ok_or_else(|| unknown(&name))?;
+    json(&status(&node.live.membership(), row))
 }
 
 fn unknown(name: &str) -> Problem {
@@ -122,25 +123,25 @@ fn unknown(name: &str) -> Problem {
         .hint("`grey user list` shows all")
 }
 
-async fn row_of(node: &Node, name: &str) -> Result<Option<UserRow>, Problem> {
+async fn row_of(live: &LiveState, name: &str) -> Result<Option<UserRow>, Problem> {
     let name = name.to_owned();
-    node.control.read_linearizable(move |replica| replica.state().mapped_user(&name).cloned()).await
+    live.control.read_linearizable(move |replica| replica.state().mapped_user(&name).cloned()).await
 }
 
-async fn jobs_of(node: &Node, name: &str) -> Result<Vec<(TenantId, JobId)>, Problem> {
+async fn jobs_of(live: &LiveState, name: &str) -> Result<Vec<(TenantId, JobId)>, Problem> {
     let name = name.to_owned();
-    node.control.read_linearizable(move |replica| replica.state().jobs_run_as(&name)).await
+    live.control.read_linearizable(move |replica| replica.state().jobs_run_as(&name)).await
 }
 
 /// Returns the number of jobs that had not ended by themselves.
-async fn cancel_jobs(node: &Node, name: &str) -> Result<u64, Problem> {
+async fn cancel_jobs(live: &LiveState, name: &str) -> Result<u64, Problem> {
     let mut cancelled = 0;
     // The latest go first, because the end of a job can start those that wait for it.
-    let jobs: Vec<_> = jobs_of(node, name).await?.into_iter().rev().collect();
+    let jobs: Vec<_> = jobs_of(live, name).await?.into_iter().rev().collect();
     for part in jobs.chunks(CONCURRENT_CANCELS) {
         let cancels =
             part.iter().map(|&(tenant, job)| Cancel { tenant, target: Target::Job(job), wall_ms: wall_ms() });
-        let proposals: Vec<_> = cancels.map(|cancel| node.control.propose(Command::Cancel(cancel))).collect();
+        let proposals: Vec<_> = cancels.map(|cancel| live.control.propose(Command::Cancel(cancel))).collect();
         for answer in join_all(proposals).await {
             match answer {
                 Ok(_) => cancelled += 1,
@@ -158,7 +159,7 @@ pub(crate) async fn unmap(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let UserUnmapRequest { user: name, token, login, cancel } = parse(&whole(body)?, "the removal")?;
-    let (row, jobs) = (row_of(&node, &name).await?, jobs_of(&node, &name).await?);
+    let (row, jobs) = (row_of(&node.live, &name).await?, jobs_of(&node.live, &name).await?);
     // The provider of a listed login may have left the configuration.
     let is_listed =
         |login: &Person| token.is_none() && row.as_ref().is_some_and(|row| row.people.contains(login));
@@ -174,11 +175,11 @@ pub(crate) async fn unmap(
             .into());
     }
     if row.is_some() {
-        node.control.propose(Command::UnmapUser(UnmapUser { name: name.clone(), person })).await?;
+        node.live.control.propose(Command::UnmapUser(UnmapUser { name: name.clone(), person })).await?;
     } else if jobs.is_empty() {
         return Err(unknown(&name).into());
     }
-    let cancelled = if cancel || is_whole { cancel_jobs(&node, &name).await } else { Ok(0) };
+    let cancelled = if cancel || is_whole { cancel_jobs(&node.live, &name).await } else { Ok(0) };
     let remedy =
         format!("the mapping is gone, but not all jobs; `grey user unmap {name} --cancel` cancels the rest");
     json(&UserUnmapped { cancelled_jobs: cancelled.map_err(|problem| problem.hint(remedy))? })
@@ -186,10 +187,10 @@ pub(crate) async fn unmap(
 
 /// `POST /v1/users/requirement`.
 pub(crate) async fn require(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let setting: UserRequirement = parse(&whole(body)?, "the setting")?;
-    node.control.propose(Command::RequireUsers(RequireUsers { is_required: setting.required })).await?;
+    live.control.propose(Command::RequireUsers(RequireUsers { is_required: setting.required })).await?;
     json(&setting)
 }

@@ -16,7 +16,8 @@ use crate::reply::{Refusal, json, parse, whole};
 
 /// All price lists. The configured prices stand in until the state has some, as during an upgrade.
 pub(super) async fn lists(node: &Node) -> Result<Vec<PriceList>, Problem> {
-    let read = node.control.read_linearizable(|replica| replica.state().price_lists().cloned().collect());
+    let read =
+        node.live.control.read_linearizable(|replica| replica.state().price_lists().cloned().collect());
     let lists: Vec<PriceList> = read.await?;
     Ok(if lists.is_empty() { node.prices.iter().cloned().collect() } else { lists })
 }
@@ -65,7 +66,7 @@ pub(crate) async fn change(
         last.from_ms <= list.from_ms && PriceList { from_ms: last.from_ms, ..list.clone() } == *last
     };
     if !lists.last().is_some_and(is_there) {
-        node.control.propose(Command::SetPrices(SetPrices { list, wall_ms })).await?;
+        node.live.control.propose(Command::SetPrices(SetPrices { list, wall_ms })).await?;
     }
     show(State(node)).await
 }

@@ -16,9 +16,10 @@ use grey_core::{
     State as Replicated, Tenant, TenantId, limits,
 };
 use grey_request::rejected;
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 use grey_server::views::sharing;
 
+use crate::part::Part;
 use crate::reply::{Refusal, json, parse, whole};
 
 /// The quota of a tenant, with the limits in force.
@@ -182,9 +183,9 @@ impl Change {
     }
 
     /// Proposes the change.
-    pub(crate) async fn propose(mut self, node: &Node, tenant: TenantId) -> Result<(), Refusal> {
+    pub(crate) async fn propose(mut self, live: &LiveState, tenant: TenantId) -> Result<(), Refusal> {
         if self.removes_guarantee {
-            let removals = node.control.read_linearizable(move |replica| {
+            let removals = live.control.read_linearizable(move |replica| {
                 Vec::from_iter(
                     sharing::guaranteed(replica.state(), tenant).map(|(limited, _)| (limited.clone(), None)),
                 )
@@ -193,10 +194,10 @@ impl Change {
         }
         let (held, others) = self.commands(tenant);
         if let Some(held) = held {
-            node.control.propose(Command::SetResourceQuota(held)).await?;
+            live.control.propose(Command::SetResourceQuota(held)).await?;
         }
         if let Some(others) = others {
-            node.control.propose(Command::SetTenantQuota(others)).await?;
+            live.control.propose(Command::SetTenantQuota(others)).await?;
         }
         Ok(())
     }
@@ -204,7 +205,7 @@ impl Change {
 
 /// `GET /v1/cluster/quota`.
 pub(crate) async fn show_default(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    json(&node.control.read_linearizable(|replica| shown_default(replica.state())).await?)
+    json(&node.live.control.read_linearizable(|replica| shown_default(replica.state())).await?)
 }
 
 /// `POST /v1/cluster/quota`.
@@ -223,17 +224,17 @@ pub(crate) async fn change_default(
         limits.insert(QuotaResource::TasksPerSecond, rate.map(|rate| rate.tasks_per_second));
         limits.insert(QuotaResource::BurstTasks, rate.map(|rate| rate.burst));
     }
-    node.control.propose(Command::SetResourceQuota(SetResourceQuota { tenant: None, limits })).await?;
+    node.live.control.propose(Command::SetResourceQuota(SetResourceQuota { tenant: None, limits })).await?;
     show_default(State(node)).await
 }
 
 /// `POST /v1/cluster/caps`.
 pub(crate) async fn set_caps(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let wanted: QuotaCaps = parse(&whole(body)?, "the setting")?;
-    node.control.propose(Command::SetQuotaCaps(SetQuotaCaps { is_on: wanted.on })).await?;
+    live.control.propose(Command::SetQuotaCaps(SetQuotaCaps { is_on: wanted.on })).await?;
     json(&wanted)
 }
 

@@ -20,13 +20,14 @@ use grey_replica::Replica;
 use grey_request::{Calendar, listed, named, refuse, rejected};
 use grey_server::auth;
 use grey_server::auth::{DEFAULT_TENANT, Principal, Scope};
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 use grey_server::schedules::next_run_ms;
 use grey_server::submission::checks::validate_and_measure;
 use grey_server::submission::ownership::may_change_schedule;
 use grey_server::submission::{Unplaceable, prepared, run_as, trace_job, unplaceable_notes};
 use grey_server::views::mapped_user;
 
+use crate::part::Part;
 use crate::query::Parameters;
 use crate::reply::{Refusal, json, parse, whole};
 
@@ -34,8 +35,8 @@ use crate::reply::{Refusal, json, parse, whole};
 const DUE_TIMES_SHOWN: usize = 5;
 
 /// The tenant of a request: that of the token, or the named one.
-fn tenant_of(node: &Node, principal: &Principal, query: &Parameters) -> Result<TenantId, Refusal> {
-    let (membership, named) = (node.membership(), query.get("tenant").map(String::as_str));
+fn tenant_of(live: &LiveState, principal: &Principal, query: &Parameters) -> Result<TenantId, Refusal> {
+    let (membership, named) = (live.membership(), query.get("tenant").map(String::as_str));
     let named = match principal.scope() {
         Scope::All => Some(named.unwrap_or(DEFAULT_TENANT)),
         Scope::Only(_) | Scope::Nothing => named,
@@ -57,7 +58,7 @@ fn run(run: &grey_core::ScheduledRun) -> ScheduledRun {
 
 /// A schedule as the API shows it, with this many due times and runs.
 fn status(
-    node: &Node,
+    live: &LiveState,
     (tenant, name): (TenantId, &str),
     schedule: &Schedule,
     progress: &ScheduleProgress,
@@ -77,7 +78,7 @@ fn status(
     }
     ScheduleStatus {
         name: name.to_owned(),
-        tenant: node.tenant_name(tenant),
+        tenant: live.tenant_name(tenant),
         cron: definition.cron.clone(),
         zone: definition.zone.clone(),
         overlap: definition.overlap.name().to_owned(),
@@ -97,13 +98,13 @@ fn status(
 
 type Stored = (Arc<Schedule>, ScheduleProgress);
 
-async fn stored(node: &Node, tenant: TenantId, name: &str) -> Result<Option<Stored>, Problem> {
+async fn stored(live: &LiveState, tenant: TenantId, name: &str) -> Result<Option<Stored>, Problem> {
     let name = name.to_owned();
     let read = move |replica: &Replica| {
         let found = replica.state().schedule(tenant, &name);
         found.map(|(schedule, progress)| (schedule.clone(), progress.clone()))
     };
-    node.control.read_linearizable(read).await
+    live.control.read_linearizable(read).await
 }
 
 fn unknown(name: &str) -> Refusal {
@@ -111,9 +112,9 @@ fn unknown(name: &str) -> Refusal {
     Refusal(rejected(&Rejection::UnknownSchedule(shown)))
 }
 
-async fn shown(node: &Node, tenant: TenantId, name: &str) -> Result<ScheduleStatus, Refusal> {
-    let (schedule, progress) = stored(node, tenant, name).await?.ok_or_else(|| unknown(name))?;
-    let mut status = status(node, (tenant, name), &schedule, &progress, DUE_TIMES_SHOWN);
+async fn shown(live: &LiveState, tenant: TenantId, name: &str) -> Result<ScheduleStatus, Refusal> {
+    let (schedule, progress) = stored(live, tenant, name).await?.ok_or_else(|| unknown(name))?;
+    let mut status = status(live, (tenant, name), &schedule, &progress, DUE_TIMES_SHOWN);
     let first = schedule.definition.submission().and_then(|job| job.groups.into_iter().next());
     status.user = first.as_ref().and_then(|group| group.spec.options.run_as.as_ref()).map(mapped_user);
     status.command = first.map(|group| group.spec.command).unwrap_or_default();
@@ -122,13 +123,13 @@ async fn shown(node: &Node, tenant: TenantId, name: &str) -> Result<ScheduleStat
 
 /// Refuses a principal who may not change a schedule. Returns the Unix user of its due runs.
 async fn may_change(
-    node: &Node,
+    live: &LiveState,
     principal: &Principal,
     tenant: TenantId,
     name: &str,
 ) -> Result<Option<RunAs>, Refusal> {
-    let (schedule, _) = stored(node, tenant, name).await?.ok_or_else(|| unknown(name))?;
-    may_change_schedule(node, principal, tenant, &schedule.definition)?;
+    let (schedule, _) = stored(live, tenant, name).await?.ok_or_else(|| unknown(name))?;
+    may_change_schedule(live, principal, tenant, &schedule.definition)?;
     Ok(schedule.definition.run_as())
 }
 
@@ -138,7 +139,7 @@ pub(crate) async fn list(
     Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenant_of(&node, &principal, &query)?;
+    let tenant = tenant_of(&node.live, &principal, &query)?;
     let read = move |replica: &Replica| {
         let schedules = replica.state().schedules_from((tenant, String::new()));
         let own = schedules.take_while(|((owner, _), ..)| *owner == tenant);
@@ -146,10 +147,10 @@ pub(crate) async fn list(
             own.map(|((_, name), schedule, progress)| (name.clone(), schedule.clone(), progress.clone()));
         own.collect::<Vec<_>>()
     };
-    let found = node.control.read_linearizable(read).await?;
+    let found = node.live.control.read_linearizable(read).await?;
     let schedules = found
         .iter()
-        .map(|(name, schedule, progress)| status(&node, (tenant, name), schedule, progress, 1))
+        .map(|(name, schedule, progress)| status(&node.live, (tenant, name), schedule, progress, 1))
         .collect();
     json(&ScheduleList { schedules })
 }
@@ -161,8 +162,8 @@ pub(crate) async fn show(
     Path(name): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenant_of(&node, &principal, &query)?;
-    json(&shown(&node, tenant, &name).await?)
+    let tenant = tenant_of(&node.live, &principal, &query)?;
+    json(&shown(&node.live, tenant, &name).await?)
 }
 
 /// The first due time of a schedule that is new, or replaces one with this progress. Missed runs stay missed unless
@@ -190,7 +191,7 @@ pub(crate) async fn set(
     let overlap = named("overlap", request.overlap, &Overlap::ALL, Overlap::name)?;
     let missed = named("missed", request.missed, &MissedRuns::ALL, MissedRuns::name)?;
     let (fields, groups) = listed(request.job)?;
-    let submitter = auth::submitter_of(&node.membership(), &principal, fields.tenant.as_deref())?;
+    let submitter = auth::submitter_of(&node.live.membership(), &principal, fields.tenant.as_deref())?;
     let (tenant, name) = (submitter.id, request.name);
     if groups.iter().any(|group| group.request.api_access) {
         let detail =
@@ -222,10 +223,10 @@ pub(crate) async fn set(
         changed_by: submitter.name,
         changed_wall_ms: now_ms,
     };
-    let (replaces, mut before) = (request.replace, stored(&node, tenant, &name).await?);
+    let (replaces, mut before) = (request.replace, stored(&node.live, tenant, &name).await?);
     loop {
         if let Some((schedule, _)) = before.as_ref().filter(|_| replaces) {
-            may_change_schedule(&node, &principal, tenant, &schedule.definition)?;
+            may_change_schedule(&node.live, &principal, tenant, &schedule.definition)?;
         }
         let progress = before.as_ref().map(|(_, progress)| progress);
         let next_due_ms = first_due_ms(&calendar, request.since_ms, progress, now_ms).ok_or_else(|| {
@@ -233,50 +234,52 @@ pub(crate) async fn set(
         })?;
         let body =
             SetSchedule { tenant, name: name.clone(), definition: definition.clone(), next_due_ms, replaces };
-        let Err(problem) = node.control.propose(Command::SetSchedule(Box::new(body))).await else { break };
+        let Err(problem) = node.live.control.propose(Command::SetSchedule(Box::new(body))).await else {
+            break;
+        };
         if !replaces || problem.code != ErrorCode::Conflict {
             return Err(Refusal(problem));
         }
         // The loop repeats only if a run has used `next_due_ms` meanwhile, and runs are 500 ms apart.
-        before = stored(&node, tenant, &name).await?;
+        before = stored(&node.live, tenant, &name).await?;
         if before.as_ref().is_none_or(|(_, progress)| progress.last_due_ms < next_due_ms) {
             return Err(Refusal(problem));
         }
     }
-    json(&ScheduleStatus { notes: validated.notes, ..shown(&node, tenant, &name).await? })
+    json(&ScheduleStatus { notes: validated.notes, ..shown(&node.live, tenant, &name).await? })
 }
 
 /// `DELETE /v1/schedules/{schedule}`.
 pub(crate) async fn remove(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     Extension(principal): Extension<Principal>,
     Path(name): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenant_of(&node, &principal, &query)?;
-    let user = may_change(&node, &principal, tenant, &name).await?;
+    let tenant = tenant_of(&live, &principal, &query)?;
+    let user = may_change(&live, &principal, tenant, &name).await?;
     // A removal and a new schedule of the same name would amount to a replacement.
-    run_as::must_be_or_operate(&node, &principal, user.as_ref(), "the schedule", "remove it")?;
-    let status = shown(&node, tenant, &name).await?;
-    node.control.propose(Command::RemoveSchedule(RemoveSchedule { tenant, name })).await?;
+    run_as::must_be_or_operate(&live, &principal, user.as_ref(), "the schedule", "remove it")?;
+    let status = shown(&live, tenant, &name).await?;
+    live.control.propose(Command::RemoveSchedule(RemoveSchedule { tenant, name })).await?;
     json(&status)
 }
 
 /// `POST /v1/schedules/{schedule}/pause` and `POST /v1/schedules/{schedule}/resume`.
 pub(crate) async fn set_paused<const PAUSED: bool>(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     Extension(principal): Extension<Principal>,
     Path(name): Path<String>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenant_of(&node, &principal, &query)?;
-    let user = may_change(&node, &principal, tenant, &name).await?;
+    let tenant = tenant_of(&live, &principal, &query)?;
+    let user = may_change(&live, &principal, tenant, &name).await?;
     if !PAUSED {
-        run_as::must_be_or_operate(&node, &principal, user.as_ref(), "the schedule", "resume it")?;
+        run_as::must_be_or_operate(&live, &principal, user.as_ref(), "the schedule", "resume it")?;
     }
     let body = PauseSchedule { tenant, name: name.clone(), paused: PAUSED };
-    node.control.propose(Command::PauseSchedule(body)).await?;
-    json(&shown(&node, tenant, &name).await?)
+    live.control.propose(Command::PauseSchedule(body)).await?;
+    json(&shown(&live, tenant, &name).await?)
 }
 
 /// `POST /v1/schedules/{schedule}/run`.
@@ -287,32 +290,33 @@ pub(crate) async fn submit(
     Query(query): Query<Parameters>,
     headers: HeaderMap,
 ) -> Result<Response, Refusal> {
-    let tenant = tenant_of(&node, &principal, &query)?;
-    node.must_have_room()?;
-    let (schedule, _) = stored(&node, tenant, &name).await?.ok_or_else(|| unknown(&name))?;
+    let tenant = tenant_of(&node.live, &principal, &query)?;
+    node.stored.must_have_room()?;
+    let (schedule, _) = stored(&node.live, tenant, &name).await?.ok_or_else(|| unknown(&name))?;
     // Such a run cancels the owner's previous one, or keeps the next one from starting.
     if schedule.definition.overlap != Overlap::Allow {
-        may_change_schedule(&node, &principal, tenant, &schedule.definition)?;
+        may_change_schedule(&node.live, &principal, tenant, &schedule.definition)?;
     }
-    let tenant_name = node.tenant_name(tenant);
-    let (submitter, _) = auth::submitter_and_suspension(&node.membership(), &principal, Some(&tenant_name))?;
+    let tenant_name = node.live.tenant_name(tenant);
+    let (submitter, _) =
+        auth::submitter_and_suspension(&node.live.membership(), &principal, Some(&tenant_name))?;
     let added = run_as::run_fields(&submitter);
     let note = run_as::change_note("the schedule", schedule.definition.run_as(), added.run_as.clone());
     let fire =
         StartScheduledRun { tenant, name, due: None, submitter: submitter.name, wall_ms: wall_ms(), added };
-    match node.control.propose(Command::StartScheduledRun(fire)).await? {
+    match node.live.control.propose(Command::StartScheduledRun(fire)).await? {
         Answer::Submitted { job, tasks, duplicate } => {
             let mut notes = Vec::from_iter(note);
             // The job exists, so a failure here must not look like a refusal.
-            if node.is_local
-                && let Ok((_, groups)) = grey_server::views::groups(&node, job).await
+            if node.live.is_local
+                && let Ok((_, groups)) = grey_server::views::groups(&node.stored, job).await
             {
                 let specs = groups.iter().map(|(_, spec)| spec).enumerate().collect();
                 notes.extend(unplaceable_notes(&node, specs, Unplaceable::Queue).await.unwrap_or_default());
             }
             let (job, first_task, tasks) = (job.to_string(), tasks.first.to_string(), tasks.count);
             let created = JobCreated { job, first_task, tasks, duplicate, notes };
-            trace_job(&node, Some(&headers), &created);
+            trace_job(&node.monitoring, Some(&headers), &created);
             json(&created)
         }
         other => Err(Refusal(Problem::new(ErrorCode::Internal, format!("unexpected answer {other:?}")))),

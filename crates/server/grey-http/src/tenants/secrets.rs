@@ -17,11 +17,12 @@ use grey_node::clock::wall_ms;
 use grey_node::random::random;
 use grey_request::rejected;
 use grey_server::auth::Principal;
-use grey_server::node::Node;
+use grey_server::node::{Keys, LiveState, Node};
 use grey_server::secrets::SecretPlace;
 use zeroize::Zeroizing;
 
 use super::id_of;
+use crate::part::Part;
 use crate::reply::{Refusal, json, whole};
 
 /// How often a change is tried if others change the same secret.
@@ -68,9 +69,13 @@ fn unknown(name: &str) -> Refusal {
 }
 
 /// A stored secret, if there is one.
-async fn stored(node: &Node, tenant: TenantId, name: &str) -> Result<Option<Arc<SealedSecret>>, Problem> {
+async fn stored(
+    live: &LiveState,
+    tenant: TenantId,
+    name: &str,
+) -> Result<Option<Arc<SealedSecret>>, Problem> {
     let name = name.to_owned();
-    node.control.read_linearizable(move |replica| replica.state().secret(tenant, &name).cloned()).await
+    live.control.read_linearizable(move |replica| replica.state().secret(tenant, &name).cloned()).await
 }
 
 /// `GET /v1/tenants/{name}/secrets`.
@@ -79,8 +84,8 @@ pub(crate) async fn list(
     Extension(principal): Extension<Principal>,
     Path(tenant): Path<String>,
 ) -> Result<Response, Refusal> {
-    let tenant = id_of(&node, &principal, &tenant)?;
-    let secrets = node.control.read_linearizable(move |replica| {
+    let tenant = id_of(&node.live, &principal, &tenant)?;
+    let secrets = node.live.control.read_linearizable(move |replica| {
         replica.state().secrets_of(tenant).map(|(name, secret)| status(name, secret)).collect()
     });
     json(&SecretList { secrets: secrets.await? })
@@ -93,17 +98,17 @@ pub(crate) async fn set(
     Path((tenant, name)): Path<(String, String)>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let tenant = id_of(&node, &principal, &tenant)?;
+    let tenant = id_of(&node.live, &principal, &tenant)?;
     check_secret_name("secret", &name).map_err(|rejection| rejected(&rejection))?;
     let value = value_of(&whole(body)?)?;
     let mut tried = 0;
     loop {
         let version =
-            stored(&node, tenant, &name).await?.map_or(0, |secret| secret.version).saturating_add(1);
-        let secret = seal(&node, &principal, tenant, &name, version, &value).await?;
+            stored(&node.live, tenant, &name).await?.map_or(0, |secret| secret.version).saturating_add(1);
+        let secret = seal(&node.keys, &principal, tenant, &name, version, &value).await?;
         let body = SetSecret { tenant, name: name.clone(), secret: secret.clone() };
         tried += 1;
-        match node.control.propose(Command::SetSecret(Box::new(body))).await {
+        match node.live.control.propose(Command::SetSecret(Box::new(body))).await {
             Ok(_) => return json(&status(&name, &secret)),
             // Another request has set the same secret, or the first secret of the cluster.
             Err(problem) if problem.code == ErrorCode::Conflict && tried < MAX_CHANGES => {}
@@ -113,7 +118,7 @@ pub(crate) async fn set(
 }
 
 async fn seal(
-    node: &Node,
+    keys: &Keys,
     principal: &Principal,
     tenant: TenantId,
     name: &str,
@@ -121,10 +126,10 @@ async fn seal(
     value: &[u8],
 ) -> Result<SealedSecret, Problem> {
     let failed = |detail: String| Problem::new(ErrorCode::Internal, detail);
-    let key = node.keyring.key_to_seal().await?;
+    let key = keys.keyring.key_to_seal().await?;
     let random = random().map_err(|error| failed(error.to_string()))?;
     let nonce = *random.first_chunk::<12>().ok_or_else(|| failed("too few random bytes".to_owned()))?;
-    let place = SecretPlace { cluster: node.signing.cluster, tenant, name, version };
+    let place = SecretPlace { cluster: keys.signing.cluster, tenant, name, version };
     let sealed = key.seal(&place, nonce, value);
     Ok(SealedSecret {
         version,
@@ -138,21 +143,21 @@ async fn seal(
 
 /// `DELETE /v1/tenants/{name}/secrets/{secret}`.
 pub(crate) async fn remove(
-    State(node): State<Arc<Node>>,
+    Part(live): Part<LiveState>,
     Extension(principal): Extension<Principal>,
     Path((tenant, name)): Path<(String, String)>,
 ) -> Result<Response, Refusal> {
-    let tenant = id_of(&node, &principal, &tenant)?;
-    let secret = stored(&node, tenant, &name).await?.ok_or_else(|| unknown(&name))?;
-    node.control.propose(Command::RemoveSecret(RemoveSecret { tenant, name: name.clone() })).await?;
+    let tenant = id_of(&live, &principal, &tenant)?;
+    let secret = stored(&live, tenant, &name).await?.ok_or_else(|| unknown(&name))?;
+    live.control.propose(Command::RemoveSecret(RemoveSecret { tenant, name: name.clone() })).await?;
     json(&status(&name, &secret))
 }
 
 /// `POST /v1/cluster/secrets-key`.
 pub(crate) async fn replace_key(State(node): State<Arc<Node>>) -> Result<Response, Refusal> {
-    let key = node.keyring.prepare_next().await?;
-    node.control.propose(Command::ReplaceSecretsKey(ReplaceSecretsKey { key })).await?;
-    let rows = node.control.read_linearizable(|replica| {
+    let key = node.keys.keyring.prepare_next().await?;
+    node.live.control.propose(Command::ReplaceSecretsKey(ReplaceSecretsKey { key })).await?;
+    let rows = node.live.control.read_linearizable(|replica| {
         let state = replica.state();
         (state.secrets_key().copied(), state.next_secrets_key().copied())
     });

@@ -168,8 +168,9 @@ pub(crate) async fn simulate(
             return Err(Refusal(Problem::new(ErrorCode::OutOfBounds, detail).field(field).limit(limit)));
         }
     }
-    let place = node.simulations.take(principal.scope()).await?;
+    let place = node.admission.simulations.take(principal.scope()).await?;
     let (index, now_ms) = node
+        .live
         .control
         .read_linearizable(|replica| (replica.state().applied_index(), replica.cluster_ms()))
         .await?;

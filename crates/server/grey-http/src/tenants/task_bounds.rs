@@ -90,7 +90,7 @@ pub(crate) async fn of_cluster<B: TaskBound>(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
     let wanted: B = parse(&whole(body)?, B::NAME)?;
-    node.control.propose(wanted.command(None)?).await?;
+    node.live.control.propose(wanted.command(None)?).await?;
     json(&wanted)
 }
 
@@ -101,8 +101,8 @@ pub(crate) async fn of_tenant<B: TaskBound>(
     Path(name): Path<String>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenants::id_of(&node, &principal, &name)?;
+    let tenant = tenants::id_of(&node.live, &principal, &name)?;
     let wanted: B = parse(&whole(body)?, B::NAME)?;
-    node.control.propose(wanted.command(Some(tenant))?).await?;
+    node.live.control.propose(wanted.command(Some(tenant))?).await?;
     json(&tenants::named(&node, &principal, &name).await?)
 }

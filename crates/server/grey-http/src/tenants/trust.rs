@@ -21,14 +21,14 @@ pub(crate) async fn set_owners(
     Path(name): Path<String>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenants::id_of(&node, &principal, &name)?;
+    let tenant = tenants::id_of(&node.live, &principal, &name)?;
     let PermittedOwners { mut owners } = parse(&whole(body)?, "the owners")?;
     owners.sort_unstable();
     owners.dedup();
     // The state refuses a list beyond its limits, and the log need not carry more than shows the excess.
     owners.truncate(limits::TENANT_OWNERS + 1);
     let owners = owners.iter().map(|owner| owner.chars().take(limits::OWNER_BYTES + 1).collect()).collect();
-    node.control.propose(Command::SetTenantOwners(SetTenantOwners { tenant, owners })).await?;
+    node.live.control.propose(Command::SetTenantOwners(SetTenantOwners { tenant, owners })).await?;
     json(&tenants::named(&node, &principal, &name).await?)
 }
 
@@ -39,9 +39,10 @@ pub(crate) async fn set_user(
     Path(name): Path<String>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refusal> {
-    let tenant = tenants::id_of(&node, &principal, &name)?;
+    let tenant = tenants::id_of(&node.live, &principal, &name)?;
     let TenantUserRequest { uid, gid, reassign } = parse(&whole(body)?, "the user")?;
-    node.control
+    node.live
+        .control
         .propose(Command::SetTenantUser(SetTenantUser { tenant, uid, gid, reassigns: reassign }))
         .await?;
     json(&tenants::named(&node, &principal, &name).await?)

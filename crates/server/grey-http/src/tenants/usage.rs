@@ -9,7 +9,7 @@ use grey_node::clock::wall_ms;
 use grey_proof::PriceList;
 use grey_server::accounting::{Grouping, JobFinder, Period, Tariff, UsageQuery, fairness, usage};
 use grey_server::auth::{Principal, Scope, listed};
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node, StoredWork};
 use tokio::runtime::Handle;
 
 use crate::query::Parameters;
@@ -43,13 +43,13 @@ fn grouping(by: Option<&str>) -> Result<Grouping, Refusal> {
 }
 
 /// Waits until this server has the records of everything that ended before.
-pub(crate) async fn complete_history(node: &Node) -> Result<(), Problem> {
-    node.control.read_with_history(|_| ()).await?;
-    node.control.wait_for_missing_history().await
+pub(crate) async fn complete_history(live: &LiveState) -> Result<(), Problem> {
+    live.control.read_with_history(|_| ()).await?;
+    live.control.wait_for_missing_history().await
 }
 
-pub(super) fn finder(node: &Node) -> JobFinder {
-    JobFinder::new(node.records.clone(), node.control.clone(), Handle::current())
+pub(super) fn finder(stored: &StoredWork) -> JobFinder {
+    JobFinder::new(stored.records.clone(), stored.live.control.clone(), Handle::current())
 }
 
 /// The period of a request, by default the last 30 days.
@@ -65,14 +65,14 @@ pub(crate) fn period(query: &Parameters) -> Result<Period, Refusal> {
 
 /// The name of the only tenant in a request's report; `None` for all.
 pub(crate) fn only_tenant(
-    node: &Node,
+    live: &LiveState,
     principal: &Principal,
     query: &Parameters,
 ) -> Result<Option<String>, Refusal> {
     let named = query.get("tenant").map(String::as_str);
-    Ok(match listed(&node.membership(), principal, named)? {
+    Ok(match listed(&live.membership(), principal, named)? {
         Scope::All => None,
-        Scope::Only(id) => Some(node.tenant_name(id)),
+        Scope::Only(id) => Some(live.tenant_name(id)),
         // No tenant has this name.
         Scope::Nothing => Some(String::new()),
     })
@@ -85,6 +85,7 @@ pub(super) async fn tariff(node: &Node, period: Period, tenant: Option<String>) 
     prices.retain(|list| list.from_ms < until_ms);
     prices.drain(..PriceList::in_force(&prices, from_ms).unwrap_or(0));
     let read = node
+        .live
         .control
         .read_local(move |replica| replica.state().storage_days(from_ms, until_ms, tenant.as_deref()));
     Ok(Tariff { prices, storage: read.await? })
@@ -96,14 +97,14 @@ pub(crate) async fn show(
     Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let (mut period, tenant) = (period(&query)?, only_tenant(&node, &principal, &query)?);
+    let (mut period, tenant) = (period(&query)?, only_tenant(&node.live, &principal, &query)?);
     // The proofs of the report's period must be those of its attempts, also when they are fetched later.
     period.until_ms = period.until_ms.min(wall_ms().max(period.from_ms.saturating_add(1)));
     let grouping = grouping(query.get("by").map(String::as_str))?;
-    let place = node.reports.take(principal.scope()).await?;
-    complete_history(&node).await?;
+    let place = node.admission.reports.take(principal.scope()).await?;
+    complete_history(&node.live).await?;
     let (records, tariff, jobs) =
-        (node.records.clone(), tariff(&node, period, tenant.clone()).await?, finder(&node));
+        (node.stored.records.clone(), tariff(&node, period, tenant.clone()).await?, finder(&node.stored));
     let asked = UsageQuery { period, grouping, tenant };
     let report = blocking(move || {
         let _place = place;
@@ -125,12 +126,12 @@ pub(crate) async fn shares(
             Problem::new(ErrorCode::OutOfBounds, detail).field("over_ms").limit(MAX_FAIRNESS_MS),
         ));
     }
-    let place = node.reports.take(principal.scope()).await?;
-    complete_history(&node).await?;
+    let place = node.admission.reports.take(principal.scope()).await?;
+    complete_history(&node.live).await?;
     let until_ms = wall_ms();
     let period = Period { from_ms: until_ms.saturating_sub(over_ms), until_ms };
     let (records, control, jobs, runtime) =
-        (node.records.clone(), node.control.clone(), finder(&node), Handle::current());
+        (node.stored.records.clone(), node.live.control.clone(), finder(&node.stored), Handle::current());
     let report = blocking(move || {
         let _place = place;
         fairness(&records, jobs, &control, &runtime, period)

@@ -10,7 +10,7 @@ use grey_proof::{BillEntry, BillHeader, BillWriter};
 use grey_server::accounting::{JobFinder, Period, REPORTS_READ, ReportScan, Tariff, accepted_or_cancelled};
 use grey_server::auth::Principal;
 use grey_server::history::records::Records;
-use grey_server::node::Node;
+use grey_server::node::{LiveState, Node};
 use grey_server::proofs::{Prover, ReportProof};
 use tokio::runtime::Handle;
 
@@ -49,8 +49,8 @@ struct Selection {
 }
 
 impl Selection {
-    fn of(node: &Node, principal: &Principal, query: &Parameters) -> Result<Selection, Refusal> {
-        let (period, tenant) = (period(query)?, only_tenant(node, principal, query)?);
+    fn of(live: &LiveState, principal: &Principal, query: &Parameters) -> Result<Selection, Refusal> {
+        let (period, tenant) = (period(query)?, only_tenant(live, principal, query)?);
         Ok(Selection { period, tenant, after: query.get("after").map(|text| place(text)).transpose()? })
     }
 
@@ -118,9 +118,9 @@ async fn answer(
     form: Form,
     mut lines: Vec<u8>,
 ) -> Result<Response, Refusal> {
-    let permit = node.reports.take(principal.scope()).await?;
-    complete_history(node).await?;
-    let (records, prover) = (node.records.clone(), node.prover.clone());
+    let permit = node.admission.reports.take(principal.scope()).await?;
+    complete_history(&node.live).await?;
+    let (records, prover) = (node.stored.records.clone(), node.keys.prover.clone());
     let found = blocking(move || {
         let _permit = permit;
         let last = page(records, &prover, &selection, form, &mut lines)?;
@@ -140,7 +140,7 @@ pub(crate) async fn list(
     Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let selection = Selection::of(&node, &principal, &query)?;
+    let selection = Selection::of(&node.live, &principal, &query)?;
     answer((&node, &principal), ("/v1/usage/proofs", selection), Form::Proofs, Vec::new()).await
 }
 
@@ -150,13 +150,13 @@ pub(crate) async fn bill(
     Extension(principal): Extension<Principal>,
     Query(query): Query<Parameters>,
 ) -> Result<Response, Refusal> {
-    let selection = Selection::of(&node, &principal, &query)?;
+    let selection = Selection::of(&node.live, &principal, &query)?;
     let (mut writer, mut lines) = (BillWriter::default(), Vec::new());
     if selection.after.is_none() {
         let Tariff { prices, storage } = tariff(&node, selection.period, selection.tenant.clone()).await?;
         BillHeader::new(selection.period.from_ms, selection.period.until_ms, prices).write(&mut lines);
         storage.into_iter().for_each(|day| writer.write(BillEntry::Storage(day), &mut lines));
     }
-    let form = Form::Bill(Box::new((writer, finder(&node))));
+    let form = Form::Bill(Box::new((writer, finder(&node.stored))));
     answer((&node, &principal), ("/v1/usage/bill", selection), form, lines).await
 }

@@ -1,10 +1,10 @@
 //! Counts refused requests by tenant and error code.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use grey_api::ErrorCode;
 use grey_core::{Refusals, Requester, TenantId, limits};
+use parking_lot::Mutex;
 
 /// Groups with a tenant or a name. The rest has room for one group of each code.
 const TENANT_GROUPS: usize = limits::REFUSALS / 2;
@@ -43,7 +43,7 @@ impl RefusalTally {
 
     /// Counts a refused request. All requests without a valid token are one group.
     pub fn count_as(&self, mut requester: Requester, action: &str, code: &str) {
-        let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = self.groups.lock();
         let name = if requester.tenant.is_none() { requester.name.clone() } else { String::new() };
         let mut key = (requester.tenant, name, code.to_owned());
         if groups.len() >= TENANT_GROUPS && !groups.contains_key(&key) {
@@ -63,7 +63,7 @@ impl RefusalTally {
 
     /// The counts since the last call.
     pub fn take(&self) -> Vec<Refusals> {
-        let groups = core::mem::take(&mut *self.groups.lock().unwrap_or_else(PoisonError::into_inner));
+        let groups = core::mem::take(&mut *self.groups.lock());
         groups.into_values().take(limits::REFUSALS).collect()
     }
 }

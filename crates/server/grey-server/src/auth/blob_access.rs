@@ -5,11 +5,12 @@
 //! forgotten content again, which costs time and discloses nothing.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use grey_core::{JobId, TenantId, limits};
 use grey_node::membership::Role;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{RwLock, watch};
 
 use crate::auth::Scope;
@@ -99,12 +100,12 @@ impl BlobAccess {
     }
 
     fn tenants(&self) -> MutexGuard<'_, BTreeMap<TenantId, Sent>> {
-        self.tenants.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tenants.lock()
     }
 
     /// Forgets everything if the server's role has changed since the last call: another leader may have deleted jobs.
     pub fn follow(&self, role: &watch::Receiver<Role>) {
-        let mut seen = self.role.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.role.lock();
         if seen.get_or_insert_with(|| role.clone()).borrow_and_update().has_changed() {
             self.tenants().clear();
         }
@@ -112,7 +113,7 @@ impl BlobAccess {
 
     /// The lock of an upload; without one, that of the tenant's claims.
     pub fn lock(&self, tenant: TenantId, upload: Option<Digest>) -> Arc<RwLock<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         let lock = locks.get(&(tenant, upload)).and_then(Weak::upgrade).unwrap_or_default();
         locks.insert((tenant, upload), Arc::downgrade(&lock));

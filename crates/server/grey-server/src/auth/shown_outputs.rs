@@ -4,10 +4,10 @@
 //! The leader keeps this list in memory. After a change of leader, clients ask for the result again.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
 
 use grey_core::{AttemptId, TenantId};
 use grey_proof::Digest;
+use parking_lot::Mutex;
 
 use crate::auth::Scope;
 
@@ -56,7 +56,7 @@ impl ShownOutputs {
     /// Notes that a principal of this scope has seen a file.
     pub(crate) fn add(&self, scope: Scope, digest: Digest, place: OutputPlace) {
         let Some(key) = key(scope, digest) else { return };
-        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = self.files.lock();
         if files.places.insert(key, place).is_some() {
             return;
         }
@@ -70,7 +70,7 @@ impl ShownOutputs {
 
     /// The place of a file that a principal of this scope has seen.
     pub(crate) fn find(&self, scope: Scope, digest: Digest) -> Option<OutputPlace> {
-        let files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let files = self.files.lock();
         files.places.get(&key(scope, digest)?).copied()
     }
 }

@@ -12,8 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::folder::{BackupDirectory, FileSource, Piece};
-use super::{BackupError, PIECES_WAITING};
-use crate::node::Node;
+use super::{BackupError, ClusterSnapshots, PIECES_WAITING};
 
 /// The name of the backup in the folder of a server.
 const BACKUP_FILE: &str = "cluster.snapshot";
@@ -54,19 +53,26 @@ fn remove(folder: &Path) -> io::Result<()> {
 }
 
 /// Writes an incremental backup into the data directory of a server, reads it back, and returns its path.
-pub(crate) async fn save_before_raise(node: &Node, in_force: u16) -> Result<PathBuf, BackupError> {
-    node.control.wait_for_missing_history().await?;
-    let index = node.control.read_linearizable(|replica| replica.state().applied_index()).await?;
-    let data_dir = node.data_dir.clone();
+pub(crate) async fn save_before_raise(
+    snapshots: &ClusterSnapshots,
+    data_dir: &Path,
+    floor_bytes: u64,
+    in_force: u16,
+) -> Result<PathBuf, BackupError> {
+    let control = &snapshots.prover.control;
+    control.wait_for_missing_history().await?;
+    let index = control.read_linearizable(|replica| replica.state().applied_index()).await?;
+    let data_dir = data_dir.to_path_buf();
     let directory = BackupDirectory::new(
         data_dir.clone(),
-        node.signing.cluster,
-        node.server,
+        snapshots.prover.signing.cluster,
+        snapshots.server,
         data_dir.clone(),
-        node.disk.floor_bytes(),
+        floor_bytes,
     );
-    let mut snapshot = node.snapshots.stream_beside(index, Some(directory.files_name())).await?;
-    let source = FileSource { blobs: node.blobs.clone(), runtime: Handle::current(), takes_no_space: true };
+    let mut snapshot = snapshots.stream_beside(index, Some(directory.files_name())).await?;
+    let source =
+        FileSource { blobs: snapshots.blobs.clone(), runtime: Handle::current(), takes_no_space: true };
     let (sender, mut pieces) = mpsc::channel(PIECES_WAITING);
     let writing = tokio::task::spawn_blocking(move || {
         keep_copy_of_level(&data_dir, in_force, |folder| {

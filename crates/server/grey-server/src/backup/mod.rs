@@ -29,7 +29,7 @@ mod shared_files;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 pub use before_raise::keep_copy_of_level;
@@ -43,6 +43,7 @@ use grey_node::config::{BackupConfig, BackupPlace, ServerConfig};
 use grey_node::error::NodeError;
 use grey_node::membership::Role;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use schedule::{Cadence, MAX_CLOCK_DIFFERENCE_MS, Sight, place};
 use series::series_of;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -165,7 +166,7 @@ impl Backups {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// The status for operators. It does not read the disk, so a disk that hangs cannot delay it.

@@ -89,19 +89,19 @@ impl Question {
 
     async fn ask_a_worker(&self, node: &Node) -> Answer {
         let (tenant, spec, origin) = (self.tenant, self.spec.clone(), self.origin);
-        let best = node.control.read_local(move |replica| {
+        let best = node.live.control.read_local(move |replica| {
             let state = replica.state();
             let checks = |worker: &Worker| worker.abilities.has(Ability::ReadCheck);
             let workers = state.workers_for(tenant, &spec);
             let worker = workers.max_by_key(|worker| (checks(worker), worker.node == origin, worker.node))?;
             Some((checks(worker), reader_on(worker, &spec, state.user_of(tenant)), worker.node))
         });
-        let change = match (best.await.ok().flatten(), &node.executor, &node.remote_logs) {
+        let change = match (best.await.ok().flatten(), &node.workers.executor, &node.workers.remote_logs) {
             (Some((false, ..)), ..) if !is_search(&self.reads) => {
                 Some(Some("its workers are too old to check what that run read".to_owned()))
             }
             (Some((true, reader, _)), Some(executor), _) => {
-                Some(executor.first_change(&node.blobs, &self.reads.list, reader).await)
+                Some(executor.first_change(&node.stored.blobs, &self.reads.list, reader).await)
             }
             (Some((true, reader, worker)), None, Some(workers)) => {
                 workers.check(&worker, &self.reads.list, &reader).await
@@ -126,24 +126,24 @@ impl Questions {
         *time_left = time_left.saturating_sub(begun.elapsed());
         let answer = answer.ok()?;
         let (_, askers) = self.0.remove(&asker.subject())?;
-        node.confirmations.note_answer(askers, &answer);
+        node.cache.confirmations.note_answer(askers, &answer);
         (answer != Answer::NoWorker).then_some(answer == Answer::Unchanged)
     }
 
     /// Asks in the background, so that a slow file system delays no lookup without reads.
     pub(crate) fn ask(self, node: &Arc<Node>) {
         for (question, askers) in self.0.into_values() {
-            node.confirmations.note_asked(&askers);
+            node.cache.confirmations.note_asked(&askers);
             let node = node.clone();
             spawn_future(async move {
                 let _permit = match is_search(&question.reads) {
                     true => None,
-                    false => node.confirmations.checks.acquire().await.ok(),
+                    false => node.cache.confirmations.checks.acquire().await.ok(),
                 };
                 let answer = question.ask(&node).await;
-                node.confirmations.note_answer(askers, &answer);
+                node.cache.confirmations.note_answer(askers, &answer);
                 if answer != Answer::NoWorker {
-                    node.new_gates.notify_one();
+                    node.cache.new_gates.notify_one();
                 }
             });
         }

@@ -95,7 +95,7 @@ pub fn dry_run(
         }));
     }
     let (done, results, deadline) =
-        (BTreeMap::new(), Results::new(node.records.clone()), Instant::now() + TIMEOUT);
+        (BTreeMap::new(), Results::new(node.stored.records.clone()), Instant::now() + TIMEOUT);
     let mut walk = Walk {
         node,
         submission,
@@ -174,7 +174,9 @@ impl Walk<'_> {
                 );
                 continue;
             };
-            for entry in Handle::current().block_on(directories::listing(&self.node.blobs, directory)).ok()? {
+            for entry in
+                Handle::current().block_on(directories::listing(&self.node.stored.blobs, directory)).ok()?
+            {
                 items.extend(ListedItem::of_entry(&entry).ok()?);
             }
         }

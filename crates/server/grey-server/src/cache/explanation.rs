@@ -18,7 +18,7 @@ use super::last_run::{Miss, last_run};
 use super::lookup::Lookup;
 use crate::confirmations::{Answer, Question};
 use crate::history::reports::{Attempt, Results};
-use crate::node::Node;
+use crate::node::{Node, StoredWork};
 use crate::provenance::{GroupInputs, JobGroups, TaskInputs, on_thread};
 use crate::views::{self, TaskFacts};
 
@@ -41,7 +41,7 @@ impl Explanation {
 
 /// Sentences about a task's use of the cache. There are none before its lookup, and for a task without `cache`.
 pub async fn explanation(node: &Arc<Node>, task: TaskId) -> Result<Explanation, Problem> {
-    let facts = views::facts(node, task).await?;
+    let facts = views::facts(&node.stored, task).await?;
     if facts.spec.options.cache.is_none() {
         return Ok(Explanation::default());
     }
@@ -49,14 +49,14 @@ pub async fn explanation(node: &Arc<Node>, task: TaskId) -> Result<Explanation, 
     let at_gate = move |state: &grey_core::State| {
         Some(state.gates().get(&job)?.within(TaskRange::single(task)).count())
     };
-    if node.control.find_live(at_gate).await?.is_some_and(|count| count > 0) {
+    if node.live.control.find_live(at_gate).await?.is_some_and(|count| count > 0) {
         return Ok(Explanation::default());
     }
     on_thread(node, move |node| explain(node, &facts)).await
 }
 
 fn explain(node: &Node, facts: &TaskFacts) -> Result<Explanation, Problem> {
-    let mut results = Results::new(node.records.clone());
+    let mut results = Results::new(node.stored.records.clone());
     let attempt = results.last(facts.task)?;
     let result = attempt.as_ref().and_then(Attempt::result);
     if let Some((origin, result)) = attempt.as_ref().and_then(Attempt::origin).zip(result) {
@@ -87,19 +87,19 @@ fn of_miss(node: &Node, facts: &TaskFacts, results: &mut Results) -> Result<Expl
         return Ok(Explanation::of(["miss: it has `cache = \"refresh\"`".to_owned()]));
     }
     let runtime = Handle::current();
-    let mut groups = runtime.block_on(JobGroups::of(node, facts.job))?;
-    let miss = Miss::of(node, facts, &mut groups)?;
-    let Some((job, task)) = last_run(node, &miss)? else {
+    let mut groups = runtime.block_on(JobGroups::of(&node.stored, facts.job))?;
+    let miss = Miss::of(&node.stored, facts, &mut groups)?;
+    let Some((job, task)) = last_run(&node.stored, &miss)? else {
         return Ok(Explanation::of([
             "miss: found no earlier run of this task in recent jobs with the same name".to_owned(),
         ]));
     };
-    let mut earlier = runtime.block_on(JobGroups::of(node, job))?;
+    let mut earlier = runtime.block_on(JobGroups::of(&node.stored, job))?;
     let (now, then) = (groups.group(facts.task)?, earlier.group(task)?);
-    let own = now.of(node, facts.task, results).ok();
+    let own = now.of(&node.stored, facts.task, results).ok();
     let mut found = differences(node, &miss, (now, own), (then, task), results)?;
     found.lines.insert(0, format!("miss: compared with its last run, {task} of {job}:"));
-    if is_unrelated_edit(node, now, earlier.group(task)?) {
+    if is_unrelated_edit(&node.stored, now, earlier.group(task)?) {
         found.lines.push(
             "if it does not need these files, `project_files` in a task file leaves them out".to_owned(),
         );
@@ -109,7 +109,7 @@ fn of_miss(node: &Node, facts: &TaskFacts, results: &mut Results) -> Result<Expl
 
 /// Whether 2 groups differ only in files of their project that the command does not name. Reads within a task's directory
 /// are not watched, so only its author knows more.
-fn is_unrelated_edit(node: &Node, now: &GroupInputs, then: &GroupInputs) -> bool {
+fn is_unrelated_edit(stored: &StoredWork, now: &GroupInputs, then: &GroupInputs) -> bool {
     let program = &now.definition.program;
     let is_project = |input: &Input| input.kind == InputKind::Directory && input.path.is_empty();
     let others = |group: &GroupInputs| {
@@ -120,7 +120,7 @@ fn is_unrelated_edit(node: &Node, now: &GroupInputs, then: &GroupInputs) -> bool
     }
     let differences = grey_node::memory::briefly(|| {
         input_differences(&now.definition.given, &then.definition.given, &|own, earlier| {
-            Some([listing(node, now, own)?, listing(node, then, earlier)?])
+            Some([listing(stored, now, own)?, listing(stored, then, earlier)?])
         })
     });
     let is_unnamed = |difference: &InputDifference| match difference {
@@ -138,10 +138,10 @@ pub(super) fn of_forecast(
     results: &mut Results,
 ) -> Result<String, Problem> {
     const NEW: &str = "it is new";
-    let Some((job, task)) = last_run(node, miss)? else { return Ok(NEW.to_owned()) };
-    let mut earlier = Handle::current().block_on(JobGroups::of(node, job))?;
+    let Some((job, task)) = last_run(&node.stored, miss)? else { return Ok(NEW.to_owned()) };
+    let mut earlier = Handle::current().block_on(JobGroups::of(&node.stored, job))?;
     let then = earlier.group(task)?;
-    if then.item_text(node, task).is_some_and(|item| Some(item) != miss.item) {
+    if then.item_text(&node.stored, task).is_some_and(|item| Some(item) != miss.item) {
         return Ok(NEW.to_owned());
     }
     Ok(format!(
@@ -159,8 +159,8 @@ fn differences(
     results: &mut Results,
 ) -> Result<Explanation, Problem> {
     let mut found = of_program(&now.definition.program, &then.definition.program);
-    let inputs = own.zip(then.of(node, task, results).ok());
-    found.extend(of_inputs(node, now, then, inputs.as_ref()));
+    let inputs = own.zip(then.of(&node.stored, task, results).ok());
+    found.extend(of_inputs(&node.stored, now, then, inputs.as_ref()));
     found.extend(
         Selection::of(&now.spec).differences(&Selection::of(&then.spec)).into_iter().map(str::to_owned),
     );
@@ -230,14 +230,14 @@ fn all_inputs(group: &GroupInputs, own: Option<&TaskInputs>) -> GivenInputs {
 }
 
 /// The entries of a directory of a group, while they are stored.
-fn listing(node: &Node, group: &GroupInputs, input: &Input) -> Option<Vec<ListedEntry>> {
+fn listing(stored: &StoredWork, group: &GroupInputs, input: &Input) -> Option<Vec<ListedEntry>> {
     let directory =
         group.spec.work().directories.iter().find(|directory| directory.manifest_entry() == *input)?;
-    Handle::current().block_on(directories::listing(&node.blobs, &directory.content)).ok()
+    Handle::current().block_on(directories::listing(&stored.blobs, &directory.content)).ok()
 }
 
 fn of_inputs(
-    node: &Node,
+    stored: &StoredWork,
     now: &GroupInputs,
     then: &GroupInputs,
     own: Option<&(TaskInputs, TaskInputs)>,
@@ -251,7 +251,7 @@ fn of_inputs(
         input_differences(
             &all_inputs(now, own.map(|own| &own.0)),
             &all_inputs(then, own.map(|own| &own.1)),
-            &|own, earlier| Some([listing(node, now, own)?, listing(node, then, earlier)?]),
+            &|own, earlier| Some([listing(stored, now, own)?, listing(stored, then, earlier)?]),
         )
     });
     let said = |difference| match difference {
@@ -332,7 +332,11 @@ fn of_reads(node: &Node, miss: &Miss<'_>, last: &Attempt, own: Option<&Attempt>)
     let runtime = Handle::current();
     let list = |attempt: &Attempt| {
         runtime
-            .block_on(with_read_list(&node.blobs, &attempt.result()?.added.reads.as_ref()?.list, |list| list))
+            .block_on(with_read_list(
+                &node.stored.blobs,
+                &attempt.result()?.added.reads.as_ref()?.list,
+                |list| list,
+            ))
             .ok()
     };
     let changes = grey_node::memory::briefly(|| {

@@ -6,7 +6,7 @@ use grey_api::Problem;
 use grey_core::{JobId, TaskId, TaskRange, TaskSpec, TenantId};
 use tokio::runtime::Handle;
 
-use crate::node::Node;
+use crate::node::StoredWork;
 use crate::problems::unreadable;
 use crate::provenance::JobGroups;
 use crate::views::TaskFacts;
@@ -41,7 +41,11 @@ fn target(labels: &[(String, String)]) -> Option<&str> {
 }
 
 impl<'a> Miss<'a> {
-    pub(super) fn of(node: &Node, facts: &'a TaskFacts, own: &mut JobGroups) -> Result<Miss<'a>, Problem> {
+    pub(super) fn of(
+        stored: &StoredWork,
+        facts: &'a TaskFacts,
+        own: &mut JobGroups,
+    ) -> Result<Miss<'a>, Problem> {
         let before = own.groups.iter().filter(|(tasks, _)| tasks.end() <= facts.task);
         Ok(Miss {
             id: Some((facts.job, facts.task)),
@@ -51,23 +55,23 @@ impl<'a> Miss<'a> {
             spec: &facts.spec,
             order: before.filter(|(_, spec)| is_alike(spec, &facts.spec)).count(),
             index: facts.index.unwrap_or(0),
-            item: own.group(facts.task)?.item_text(node, facts.task),
+            item: own.group(facts.task)?.item_text(stored, facts.task),
         })
     }
 }
 
 /// The latest cached task of an ended job that has the names and the target of this one, and its item or else its index.
 /// Work without names, and each action of a target, is recognised by its command, if that has run before.
-pub(super) fn last_run(node: &Node, miss: &Miss<'_>) -> Result<Option<(JobId, TaskId)>, Problem> {
+pub(super) fn last_run(stored: &StoredWork, miss: &Miss<'_>) -> Result<Option<(JobId, TaskId)>, Problem> {
     let (index, item, order) = (miss.index, miss.item.clone(), miss.order);
     let task_of = |job, (tasks, spec): &(TaskRange, TaskSpec)| {
         let with_item = item.as_ref().and_then(|_| {
-            let mut groups = Handle::current().block_on(JobGroups::of(node, job)).ok()?;
+            let mut groups = Handle::current().block_on(JobGroups::of(stored, job)).ok()?;
             let group = groups.group(tasks.first).ok()?;
             let same_place = tasks.tasks().nth(index as usize).into_iter();
             same_place
                 .chain(tasks.tasks().take(MAX_ITEMS_SEARCHED))
-                .find(|task| group.item_text(node, *task) == item)
+                .find(|task| group.item_text(stored, *task) == item)
         });
         let task =
             with_item.or_else(|| tasks.tasks().find(|task| spec.index_of(tasks.first, *task) == index));
@@ -77,11 +81,11 @@ pub(super) fn last_run(node: &Node, miss: &Miss<'_>) -> Result<Option<(JobId, Ta
     let has_name = own_target.is_none() && (!miss.spec.name.is_empty() || !miss.job_name.is_empty());
     let (mut before, mut with_other_command) = (miss.id.map_or(JobId(u64::MAX), |(job, _)| job), None);
     for _ in 0..MAX_JOBS_SEARCHED / JOBS_READ {
-        let jobs = node.records.jobs_before(before, JOBS_READ).map_err(|error| unreadable(&error))?;
+        let jobs = stored.records.jobs_before(before, JOBS_READ).map_err(|error| unreadable(&error))?;
         let Some((oldest, _)) = jobs.last() else { break };
         before = *oldest;
         for (job, record) in &jobs {
-            let counts = record.ended_at_ms > node.records.horizons().history_ms
+            let counts = record.ended_at_ms > stored.records.horizons().history_ms
                 && (record.info.tenant, record.info.name.as_str()) == (miss.tenant, miss.job_name)
                 && target(&record.info.labels) == own_target;
             match record.groups.iter().filter(|(_, spec)| counts && is_alike(spec, miss.spec)).nth(order) {

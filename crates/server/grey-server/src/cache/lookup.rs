@@ -6,7 +6,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_api::Problem;
@@ -17,6 +17,7 @@ use grey_core::{
 use grey_node::clock::wall_ms;
 use grey_proof::Digest;
 use grey_proof::provenance::ManifestDigests;
+use parking_lot::MutexGuard;
 use tokio::runtime::Handle;
 
 use super::confirmation::{ANSWER_WAIT, has_only_programs, reads_to_confirm};
@@ -24,7 +25,7 @@ use crate::confirmations::{Answer, Asker, Question, Questions};
 use crate::history::cache_index::Index;
 use crate::history::records::Unjudged;
 use crate::history::reports::{Attempt, Results};
-use crate::node::Node;
+use crate::node::{Node, StoredWork};
 use crate::proofs::prover::{certified, leaves_of};
 use crate::provenance::{GroupInputs, TaskInputs};
 use crate::retention::Class;
@@ -92,9 +93,9 @@ impl Keyed {
 
 /// The index of this server, with all keys that its history has.
 pub(crate) fn current_index(node: &Node) -> MutexGuard<'_, Index> {
-    let mut index = node.cache_index.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut index = node.cache.cache_index.lock();
     // Records of a gap arrive after later ones.
-    if node.control.gap.borrow().index == 0 {
+    if node.live.control.gap.borrow().index == 0 {
         index.catch_up();
     }
     index
@@ -129,11 +130,11 @@ struct HoldingJob {
 }
 
 impl HoldingJob {
-    fn of(node: &Node, job: JobId) -> Result<HoldingJob, Unusable> {
-        let ended_at_ms = node.records.end_of(job.0).map_err(|_| Unusable::Expired)?;
-        let has = |class| !node.retention.has_expired(&node.records, ended_at_ms, class);
+    fn of(stored: &StoredWork, job: JobId) -> Result<HoldingJob, Unusable> {
+        let ended_at_ms = stored.records.end_of(job.0).map_err(|_| Unusable::Expired)?;
+        let has = |class| !stored.retention.has_expired(&stored.records, ended_at_ms, class);
         let may_be_named = ended_at_ms
-            .is_none_or(|ended_at_ms| node.retention.may_be_named(&node.records, ended_at_ms, false));
+            .is_none_or(|ended_at_ms| stored.retention.may_be_named(&stored.records, ended_at_ms, false));
         Ok(HoldingJob {
             ended_at_ms,
             has_results: has(Class::Results) && may_be_named,
@@ -168,7 +169,7 @@ impl<'a> Lookup<'a> {
 
     /// Reads the state, and waits until history has caught up with it.
     fn read<T: Send + 'static>(&self, read: impl FnOnce(&State) -> T + Send + 'static) -> Result<T, Problem> {
-        let control = &self.node.control;
+        let control = &self.node.live.control;
         Handle::current().block_on(async {
             let (found, index) = control
                 .read_local(|replica| (read(replica.state()), replica.state().applied_index()))
@@ -182,7 +183,7 @@ impl<'a> Lookup<'a> {
         let mut index = current_index(self.node);
         // The state is read after the index, which is then ahead of it only after a restore.
         let applied = Handle::current()
-            .block_on(self.node.control.read_local(|replica| replica.state().applied_index()))?;
+            .block_on(self.node.live.control.read_local(|replica| replica.state().applied_index()))?;
         Ok(index.find(keys, applied))
     }
 
@@ -206,7 +207,7 @@ impl<'a> Lookup<'a> {
 
     /// Whether a task had `cache = "always"`, or is not known any more.
     fn had_always(&self, task: TaskId) -> bool {
-        let facts = Handle::current().block_on(views::facts(self.node, task));
+        let facts = Handle::current().block_on(views::facts(&self.node.stored, task));
         facts.ok().is_none_or(|facts| facts.spec.options.read_check == Some(ReadCheck::Off))
     }
 
@@ -216,10 +217,11 @@ impl<'a> Lookup<'a> {
         spec: TaskSpec,
         selections: Selections,
     ) -> Result<Option<(TaskId, Attempt)>, Problem> {
-        let (task, spec, mut results) = (TaskId(0), Arc::new(spec), Results::new(self.node.records.clone()));
+        let (task, spec, mut results) =
+            (TaskId(0), Arc::new(spec), Results::new(self.node.stored.records.clone()));
         let mut inputs = GroupInputs::new(task, spec.clone(), None);
         let group = Rc::new(KeyedGroup { spec, definition: inputs.definition.clone(), selections });
-        let one = Keyed::new(task, &group, &inputs.of(self.node, task, &mut results)?);
+        let one = Keyed::new(task, &group, &inputs.of(&self.node.stored, task, &mut results)?);
         let holder = self.equal_tasks(core::slice::from_ref(&one))?.pop().flatten();
         let Some((hit, attempt)) = holder.and_then(|holder| self.candidate(&one, holder, &mut results))
         else {
@@ -246,7 +248,7 @@ impl<'a> Lookup<'a> {
         let keyed =
             Vec::from_iter((0..).zip(tasks).map(|(number, own)| Keyed::new(TaskId(number), &group, own)));
         let (mut found, mut checks, mut answers) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-        let (node, mut results) = (self.node, Results::new(self.node.records.clone()));
+        let (node, mut results) = (self.node, Results::new(self.node.stored.records.clone()));
         for (one, holder) in keyed.iter().zip(self.equal_tasks(&keyed)?) {
             let Some((hit, attempt)) = holder.and_then(|holder| self.candidate(one, holder, &mut results))
             else {
@@ -280,7 +282,7 @@ impl<'a> Lookup<'a> {
     /// Whether the holder of a task's key always had the timeout in that key. A user may have changed it.
     pub(super) fn has_kept_timeout(&self, holder: TaskId, spec: &TaskSpec) -> bool {
         spec.needs().warning.is_none()
-            || Handle::current().block_on(views::facts(self.node, holder)).is_ok_and(|facts| {
+            || Handle::current().block_on(views::facts(&self.node.stored, holder)).is_ok_and(|facts| {
                 facts.spec.timeout_ms == spec.timeout_ms && facts.spec.options.retimed.is_none()
             })
     }
@@ -296,6 +298,7 @@ impl<'a> Lookup<'a> {
         let uid = one.group.spec.options.run_as.as_ref().map(|user| user.uid);
         let asker = Asker { job, task, selection, uid, list: reads.list.digest() };
         self.node
+            .cache
             .confirmations
             .is_confirmed((asker, one.task), &mut self.questions, || one.question(attempt, reads))
             .or_else(|| self.questions.ask_now(self.node, &asker, &mut self.answer_time_left))
@@ -311,7 +314,7 @@ impl<'a> Lookup<'a> {
             wall_ms: wall_ms(),
             added: Default::default(),
         };
-        let (mut keyed, mut results) = (Vec::new(), Results::new(self.node.records.clone()));
+        let (mut keyed, mut results) = (Vec::new(), Results::new(self.node.stored.records.clone()));
         for DueGroup { first, spec, stage, selections, tasks } in groups {
             if let CacheUse::Unproved(key) = spec.policy().cache {
                 found.misses.extend(tasks.into_iter().map(|task| (task, Some(key))));
@@ -320,7 +323,7 @@ impl<'a> Lookup<'a> {
             let mut inputs = GroupInputs::new(first, spec.clone(), stage);
             let group = Rc::new(KeyedGroup { spec, definition: inputs.definition.clone(), selections });
             for task in tasks {
-                match inputs.of(self.node, task, &mut results) {
+                match inputs.of(&self.node.stored, task, &mut results) {
                     Ok(inputs) => keyed.push(Keyed::new(task, &group, &inputs)),
                     // Its attempt names the problem.
                     Err(_) => found.misses.push((task, None)),
@@ -335,7 +338,7 @@ impl<'a> Lookup<'a> {
             self.node.waiters.note_behind(job, *equal);
         }
         let (mut reports, mut misses, mut checks) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let (mut results, mut size_bytes) = (Results::new(self.node.records.clone()), 0);
+        let (mut results, mut size_bytes) = (Results::new(self.node.stored.records.clone()), 0);
         for (one, holder) in keyed.iter().zip(holders) {
             if size_bytes >= ENTRY_BYTES {
                 break;
@@ -426,7 +429,7 @@ impl<'a> Lookup<'a> {
             )
         })?;
         // A contradicted hit contradicts all hits with its origin.
-        let mut results = Results::new(self.node.records.clone());
+        let mut results = Results::new(self.node.stored.records.clone());
         let of_hit = |task| Some(results.success(task).ok()??.origin()?.attempt.task);
         let contradicted: BTreeSet<TaskId> = contradicted.into_iter().filter_map(of_hit).collect();
         let contradicted = origins.into_iter().filter(|(_, origin)| contradicted.contains(origin));
@@ -440,7 +443,7 @@ impl<'a> Lookup<'a> {
     /// Nothing checks a hit, so a task with `verify` needs a result that has passed its check already.
     fn meets_verify(&self, stored: &StoredResult, spec: &TaskSpec) -> bool {
         let Some(required) = spec.options.reexecutions else { return true };
-        let verdicts = self.node.records.verdicts_about(stored.origin, &mut Unjudged::default());
+        let verdicts = self.node.stored.records.verdicts_about(stored.origin, &mut Unjudged::default());
         let mut reproduced = verdicts.iter().flatten().filter(|leaf| leaf.verdict == Verdict::Reproduced);
         reproduced.any(|leaf| leaf.findings.reexecutions >= required)
     }
@@ -455,18 +458,18 @@ impl<'a> Lookup<'a> {
     ) -> Result<Hit, Unusable> {
         let (node, (run, offset)) = (self.node, attempt.run().ok_or(Unusable::Expired)?);
         let (context, result) = (run.context.as_ref().ok_or(Unusable::Expired)?, &run.finished.result);
-        if node.retention.applied.is_deleted(context.job) {
+        if node.stored.retention.applied.is_deleted(context.job) {
             return Err(Unusable::Deleted);
         }
         let HoldingJob { ended_at_ms, has_results, has_logs } = match self.jobs.entry(context.job) {
             Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(place) => *place.insert(HoldingJob::of(node, context.job)?),
+            Entry::Vacant(place) => *place.insert(HoldingJob::of(&node.stored, context.job)?),
         };
         if !has_results || (!has_logs && result.blobs().any(|(is_stream, _)| is_stream)) {
             return Err(Unusable::Expired);
         }
         let index = result.directory().map(|directory| directory.index);
-        if result.blobs().any(|(_, blob)| node.blobs.is_lost(&blob.digest, Some(blob) == index)) {
+        if result.blobs().any(|(_, blob)| node.stored.blobs.is_lost(&blob.digest, Some(blob) == index)) {
             return Err(Unusable::Lost);
         }
         let own = || {
@@ -476,7 +479,7 @@ impl<'a> Lookup<'a> {
         let (origin, now_ms) = (attempt.origin().copied().unwrap_or_else(own), wall_ms());
         // Hits keep content for ever, so its charge is renewed once half of it has run out.
         let charged_at_ms = origin.charged_at_ms.or(ended_at_ms).unwrap_or(now_ms);
-        let is_fresh = now_ms.saturating_sub(charged_at_ms) <= node.retention.policy().results_ms / 2;
+        let is_fresh = now_ms.saturating_sub(charged_at_ms) <= node.stored.retention.policy().results_ms / 2;
         let (usage, assigned) =
             (run.finished.usage.get(offset as usize), context.assigned.get(offset as usize));
         let ((usage, assigned), manifest) =
@@ -506,7 +509,7 @@ impl<'a> Lookup<'a> {
 
     fn signer(&mut self, node: Digest, certificate: Digest) -> Option<Signer> {
         let found =
-            || Some(Handle::current().block_on(certified(&self.node.prover, node, certificate)).ok()?.0);
+            || Some(Handle::current().block_on(certified(&self.node.keys.prover, node, certificate)).ok()?.0);
         *self.signers.entry(certificate).or_insert_with(found)
     }
 

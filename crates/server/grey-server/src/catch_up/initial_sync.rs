@@ -157,7 +157,7 @@ impl Read for Pieces {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     use grey_disk::DiskFile;
 
@@ -172,7 +172,7 @@ mod tests {
 
     impl Names {
         fn lose_power(&self) {
-            *self.present.lock().unwrap() = self.durable.lock().unwrap().clone();
+            *self.present.lock() = self.durable.lock().clone();
         }
     }
 
@@ -182,11 +182,11 @@ mod tests {
         }
 
         fn list(&self) -> io::Result<Vec<String>> {
-            Ok(self.present.lock().unwrap().clone())
+            Ok(self.present.lock().clone())
         }
 
         fn remove(&self, name: &str) -> io::Result<()> {
-            self.present.lock().unwrap().retain(|present| present != name);
+            self.present.lock().retain(|present| present != name);
             Ok(())
         }
 
@@ -195,7 +195,7 @@ mod tests {
         }
 
         fn sync_names(&self) -> io::Result<()> {
-            *self.durable.lock().unwrap() = self.present.lock().unwrap().clone();
+            *self.durable.lock() = self.present.lock().clone();
             Ok(())
         }
     }
@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn end_of_initial_sync_survives_power_loss() {
         let disk = Names::default();
-        disk.present.lock().unwrap().extend([ENTERING_FILE, "log.redb"].map(str::to_owned));
+        disk.present.lock().extend([ENTERING_FILE, "log.redb"].map(str::to_owned));
         disk.sync_names().unwrap();
         assert!(is_entering(&disk).unwrap());
         done(&disk).unwrap();

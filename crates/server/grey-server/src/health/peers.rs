@@ -1,7 +1,6 @@
 //! The health of the other servers, as they last reported it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use grey_api::health::Condition;
@@ -9,6 +8,7 @@ use grey_node::membership::ServerPlace;
 use grey_node::node_client::Servers;
 use grey_node::troubles::{Trouble, wire};
 use grey_wire::{BlobScan, CheckFiles, HealthRequest};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::fitness::Defects;
 
@@ -56,7 +56,7 @@ impl Peers {
     }
 
     pub(super) fn known(&self) -> MutexGuard<'_, BTreeMap<u64, Peer>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     pub(super) fn others(&self) -> Vec<ServerPlace> {

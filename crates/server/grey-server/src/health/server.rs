@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use grey_api::health::Condition;
@@ -16,6 +16,7 @@ use grey_proof::Digest;
 use grey_replica::Replica;
 use grey_trust::IdentityHandle;
 use grey_wire::{BlobScan, CheckFiles, HealthReply, ReportTroublesRequest, decode_digest};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -93,7 +94,7 @@ impl ServerHealth {
     }
 
     fn remember(&self, own: &[Trouble]) -> Defects {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner).with(defects(own), Instant::now())
+        self.recent.lock().with(defects(own), Instant::now())
     }
 
     /// The other servers by number. Only the leader and unfit servers know them.

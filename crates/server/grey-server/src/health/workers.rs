@@ -1,7 +1,7 @@
 //! The troubles that workers report, which the leader believes within limits.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use grey_api::health::Observer;
@@ -10,6 +10,7 @@ use grey_node::node_client::REPORT_LIFETIME;
 use grey_node::troubles::{Trouble, wire};
 use grey_proof::Digest;
 use grey_wire::NodeTrouble;
+use parking_lot::Mutex;
 
 /// The node of the worker that holds a task. Only that worker can speak of it.
 pub(crate) fn holder(state: &State, task: TaskId) -> Option<Digest> {
@@ -27,7 +28,7 @@ impl WorkerReports {
     pub(super) fn replace(&self, worker: Digest, troubles: &[NodeTrouble], now: Instant) {
         let mut troubles = wire::decode(troubles);
         troubles.retain(|one| one.condition.definition().observer == Observer::Nodes);
-        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.0.lock();
         if troubles.is_empty() {
             reports.remove(&worker);
         } else {
@@ -37,7 +38,7 @@ impl WorkerReports {
 
     /// Drops expired reports, and returns the others. The caller checks their tasks with [`holder`].
     pub fn current(&self, now: Instant) -> Vec<(Digest, Report)> {
-        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.0.lock();
         reports.retain(|_, (at, _)| now.saturating_duration_since(*at) < REPORT_LIFETIME);
         reports.iter().map(|(worker, (_, report))| (*worker, report.clone())).collect()
     }

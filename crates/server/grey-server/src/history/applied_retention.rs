@@ -1,7 +1,7 @@
 //! The retention settings of the applied state, for threads and handlers that must not wait for the control thread.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use grey_core::{
@@ -10,6 +10,7 @@ use grey_core::{
 use grey_node::clock::{reading, wall_ms};
 use grey_proof::Digest;
 use grey_store::Horizons;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 /// The assumed age of the deletions in the state with which a process starts. Content that came within this time may
 /// wait for its report.
@@ -79,7 +80,7 @@ pub struct AppliedRetention {
 
 impl AppliedRetention {
     pub fn view(&self) -> Arc<RetentionView> {
-        self.view.read().unwrap_or_else(PoisonError::into_inner).clone().unwrap_or_default()
+        self.view.read().clone().unwrap_or_default()
     }
 
     /// The latest date that surely has this age now. Everything that removes data because of its age asks here.
@@ -101,7 +102,7 @@ impl AppliedRetention {
     }
 
     pub(crate) fn publish(&self, mut view: RetentionView) {
-        let mut published = self.view.write().unwrap_or_else(PoisonError::into_inner);
+        let mut published = self.view.write();
         let now = SystemTime::now();
         let applied_at = |job: &JobId| match published.as_ref() {
             Some(earlier) => earlier.deleted_at.get(job).copied().unwrap_or(now),
@@ -112,7 +113,7 @@ impl AppliedRetention {
     }
 
     pub(crate) fn dropped_states(&self) -> MutexGuard<'_, Vec<(Digest, SystemTime)>> {
-        self.dropped_states.lock().unwrap_or_else(PoisonError::into_inner)
+        self.dropped_states.lock()
     }
 
     /// Notes that no task needs a checkpoint any more. A task can save gigabytes every few minutes.

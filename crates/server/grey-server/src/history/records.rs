@@ -277,7 +277,7 @@ pub struct Records {
     reader: HistoryReader,
     /// Deleted content is left out from the moment at which its deletion is applied, before it is removed from the disk.
     retention: Arc<AppliedRetention>,
-    tenant_index: Arc<std::sync::Mutex<tenant_index::TenantIndex>>,
+    tenant_index: Arc<parking_lot::Mutex<tenant_index::TenantIndex>>,
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {

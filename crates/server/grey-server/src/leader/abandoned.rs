@@ -80,10 +80,11 @@ pub async fn cancel_abandoned(node: Weak<Node>) {
         tokio::time::sleep(Duration::from_millis(TURN_MS)).await;
         let Some(node) = node.upgrade() else { return };
         let (seen, before) = (node.waiters.take(), core::mem::take(&mut watch));
-        if !node.leads() {
+        if !node.live.leads() {
             continue;
         }
         watch = node
+            .live
             .control
             .read_local(move |replica| before.after_turn(replica, seen))
             .await
@@ -99,7 +100,7 @@ pub async fn cancel_abandoned(node: Weak<Node>) {
             // After a failure, the next try comes a timeout later.
             job.alone_ms = 0;
             let cancel = Cancel { tenant: job.tenant, target: Target::Job(*id), wall_ms: wall_ms() };
-            cancels.push(node.control.propose(Command::Cancel(cancel)));
+            cancels.push(node.live.control.propose(Command::Cancel(cancel)));
         }
         join_all(cancels).await;
     }

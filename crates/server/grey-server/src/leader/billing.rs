@@ -8,7 +8,7 @@ use grey_core::{Command, MeterStorage, SetPrices};
 use grey_node::clock::wall_ms;
 use grey_proof::PriceList;
 
-use crate::node::Node;
+use crate::node::{LiveState, Node};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time between 2 measurements of stored content, in milliseconds.
@@ -20,22 +20,22 @@ pub async fn keep_books(node: Weak<Node>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
-        if !node.leads() {
+        if !node.live.leads() {
             continue;
         }
         // After a failure, the next turn or the next leader tries again.
         if let Some(configured) = node.prices.clone().filter(|_| !is_settled) {
-            is_settled = set_first_prices(&node, configured).await.is_ok();
+            is_settled = set_first_prices(&node.live, configured).await.is_ok();
         }
-        drop(meter_storage(&node).await);
+        drop(meter_storage(&node.live).await);
     }
 }
 
-async fn set_first_prices(node: &Node, list: PriceList) -> Result<(), Problem> {
+async fn set_first_prices(live: &LiveState, list: PriceList) -> Result<(), Problem> {
     let last =
-        node.control.read_linearizable(|replica| replica.state().price_lists().last().cloned()).await?;
+        live.control.read_linearizable(|replica| replica.state().price_lists().last().cloned()).await?;
     match last {
-        None => drop(node.control.propose(Command::SetPrices(SetPrices { list, wall_ms: wall_ms() })).await?),
+        None => drop(live.control.propose(Command::SetPrices(SetPrices { list, wall_ms: wall_ms() })).await?),
         Some(last) if (&last.currency, &last.micros) != (&list.currency, &list.micros) => tracing::warn!(
             "the cluster's prices differ from this server's configuration and take precedence; change them with \
              `grey cluster prices`"
@@ -45,9 +45,9 @@ async fn set_first_prices(node: &Node, list: PriceList) -> Result<(), Problem> {
     Ok(())
 }
 
-async fn meter_storage(node: &Node) -> Result<(), Problem> {
+async fn meter_storage(live: &LiveState) -> Result<(), Problem> {
     let wall_ms = wall_ms();
-    let is_due = node.control.read_local(move |replica| {
+    let is_due = live.control.read_local(move |replica| {
         let state = replica.state();
         let last_ms = state.storage_metered_ms().unwrap_or(0);
         // A price that has ended needs a last measurement.
@@ -55,7 +55,7 @@ async fn meter_storage(node: &Node) -> Result<(), Problem> {
             && [last_ms, wall_ms].iter().any(|ms| state.meters_storage(*ms))
     });
     if is_due.await? {
-        node.control.propose(Command::MeterStorage(MeterStorage { wall_ms })).await?;
+        live.control.propose(Command::MeterStorage(MeterStorage { wall_ms })).await?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use grey_node::clock::{reading, roughly, set_steady, wall_ms};
 use grey_replica::Replica;
 use grey_request::Calendar;
 
-use crate::node::Node;
+use crate::node::{LiveState, Node, StoredWork};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time between 2 searches for schedules that are ahead. A short jump can pass between 2 checks.
@@ -23,13 +23,13 @@ const PAGE: usize = 1_024;
 /// Runs until the node ends.
 pub async fn confirm_time(node: Weak<Node>) {
     let Some((mut membership, mut role)) =
-        node.upgrade().map(|node| (node.membership.clone(), node.role.clone()))
+        node.upgrade().map(|node| (node.live.membership.clone(), node.live.role.clone()))
     else {
         return;
     };
     let (mut rewound_at, mut last_date_ms) = (None::<Instant>, 0);
     while let Some(node) = node.upgrade() {
-        let time = if node.leads() { confirmed(&node).await } else { None };
+        let time = if node.live.leads() { confirmed(&node.stored).await } else { None };
         set_steady(Some(reading()).filter(|reading| {
             let now = time.as_ref().map(|time| time.after(reading));
             now.is_some_and(|now| {
@@ -37,13 +37,13 @@ pub async fn confirm_time(node: Weak<Node>) {
             })
         }));
         // On a laptop, a virtual machine's clock jumps after every sleep.
-        let step = time.as_ref().filter(|_| !node.is_local).and_then(|time| step(time, wall_ms()));
-        node.troubles.set(Condition::ClockStep, step);
+        let step = time.as_ref().filter(|_| !node.live.is_local).and_then(|time| step(time, wall_ms()));
+        node.monitoring.troubles.set(Condition::ClockStep, step);
         let date_ms = time.as_ref().map_or(0, ConfirmedTime::date_ms);
         let went_back = date_ms < core::mem::replace(&mut last_date_ms, date_ms);
         rewound_at.take_if(|at| went_back || at.elapsed() >= REWIND_INTERVAL);
         if time.is_some() && rewound_at.is_none() {
-            rewound_at = rewind_schedules(&node, date_ms).await.ok().map(|()| Instant::now());
+            rewound_at = rewind_schedules(&node.live, date_ms).await.ok().map(|()| Instant::now());
         }
         drop(node);
         // A new leader and a new feature level need a reading before the next job ends.
@@ -56,10 +56,10 @@ pub async fn confirm_time(node: Weak<Node>) {
 }
 
 /// The confirmed time, after a new reading if one is due.
-async fn confirmed(node: &Node) -> Option<ConfirmedTime> {
-    let (applied, reading) = (&node.retention.applied, reading());
+async fn confirmed(stored: &StoredWork) -> Option<ConfirmedTime> {
+    let (applied, reading) = (&stored.retention.applied, reading());
     if applied.view().time.as_ref()?.is_due(&reading) {
-        node.control.propose(Command::ConfirmTime(reading)).await.ok()?;
+        stored.live.control.propose(Command::ConfirmTime(reading)).await.ok()?;
     }
     applied.view().time.clone()
 }
@@ -77,7 +77,7 @@ fn step(time: &ConfirmedTime, now_ms: u64) -> Option<String> {
         .then(|| format!("its clock has jumped {} ahead, which retention does not count", roughly(ahead_ms)))
 }
 
-async fn rewind_schedules(node: &Node, date_ms: u64) -> Result<(), Problem> {
+async fn rewind_schedules(live: &LiveState, date_ms: u64) -> Result<(), Problem> {
     let mut next = Some((TenantId(0), String::new()));
     while let Some(from) = next {
         let read = move |replica: &Replica| {
@@ -92,7 +92,7 @@ async fn rewind_schedules(node: &Node, date_ms: u64) -> Result<(), Problem> {
                 .collect();
             (ahead, rows.next().map(|(key, ..)| key.clone()))
         };
-        let (ahead, rest) = node.control.read_local(read).await?;
+        let (ahead, rest) = live.control.read_local(read).await?;
         next = rest;
         for ((tenant, name), schedule, expected_ms) in ahead {
             let calendar = Calendar::of(&schedule.definition.cron, &schedule.definition.zone).ok();
@@ -102,7 +102,7 @@ async fn rewind_schedules(node: &Node, date_ms: u64) -> Result<(), Problem> {
                 schedule = name,
                 "a clock was ahead; the schedule continues from the present date"
             );
-            node.control
+            live.control
                 .propose(Command::RewindSchedule(RewindSchedule { tenant, name, expected_ms, next_ms }))
                 .await?;
         }

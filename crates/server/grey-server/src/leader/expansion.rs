@@ -102,7 +102,7 @@ impl List<'_> {
     }
 
     fn add_directory(&mut self, directory: &DirectoryReference) -> Result<(), Unlisted> {
-        let (runtime, blobs) = (Handle::current(), &self.node.blobs);
+        let (runtime, blobs) = (Handle::current(), &self.node.stored.blobs);
         let index = runtime.block_on(directories::index(blobs, directory))?;
         for pack in &index.packs {
             for entry in
@@ -131,7 +131,7 @@ impl List<'_> {
 
     /// Stores the small files as after an upload, so that the loss of any server is harmless.
     fn store(&mut self) -> Result<(), Unlisted> {
-        let (blobs, until) = (&self.node.blobs, self.node.retention.promised_until());
+        let (blobs, until) = (&self.node.stored.blobs, self.node.stored.retention.promised_until());
         let store = |bytes: Bytes| async move {
             let digest = Digest::of(&bytes);
             if blobs.local.retain_until(&digest, blobs.kept_here(until)).await.map_err(failed)?.is_none() {
@@ -145,8 +145,10 @@ impl List<'_> {
 }
 
 fn list(node: &Node, stage: &Stage, spec: &TaskSpec) -> Result<(BlobReference, u32), Unlisted> {
-    let (mut list, mut results) =
-        (List { node, lines: Vec::new(), count: 0, small: Vec::new() }, Results::new(node.records.clone()));
+    let (mut list, mut results) = (
+        List { node, lines: Vec::new(), count: 0, small: Vec::new() },
+        Results::new(node.stored.records.clone()),
+    );
     for task in
         stage.inputs_as(spec, InputRole::Items).flat_map(|input| &input.tasks).flat_map(|range| range.tasks())
     {
@@ -184,7 +186,8 @@ pub(super) async fn expand(
         Err(Unlisted::Failed(problem)) => Err(*problem),
     });
     let propose = async |items| {
-        node.control
+        node.live
+            .control
             .propose(Command::ExpandStage(ExpandStage { job, stage: number, items, wall_ms: wall_ms() }))
             .await
     };

@@ -143,18 +143,18 @@ impl Gates {
         }
         let mut cursors = core::mem::take(&mut self.cursors);
         // An answer would expire before the lookups of a large array come round to its task again.
-        for (job, first) in node.confirmations.take_answered() {
+        for (job, first) in node.cache.confirmations.take_answered() {
             cursors.tasks.entry(job).and_modify(|next| *next = first.min(*next)).or_insert(first);
         }
-        let due = match node.leads() {
-            true => node.control.read_local(move |replica| due(replica.state(), cursors)).await?,
+        let due = match node.live.leads() {
+            true => node.live.control.read_local(move |replica| due(replica.state(), cursors)).await?,
             false => Due::default(),
         };
         let Due { lookups, expansions, has_waiting, next, applied } = due;
         self.cursors = next;
         if !lookups.is_empty() || !expansions.is_empty() {
-            node.control.wait_for_history(applied).await?;
-            node.control.wait_for_missing_history().await?;
+            node.live.control.wait_for_history(applied).await?;
+            node.live.control.wait_for_missing_history().await?;
         }
         for (job, number, stage, spec) in expansions {
             if self.expanding.len() < MAX_EXPANSIONS && self.expanding.insert((job, number)) {
@@ -166,7 +166,7 @@ impl Gates {
             }
         }
         // The collector must not remove the content of a hit before history has its record.
-        let _pause = node.retention.pause_collector().await;
+        let _pause = node.stored.retention.pause_collector().await;
         let findings = on_thread(node, move |node| {
             // Followers and idle leaders keep up, too.
             drop(current_index(node));
@@ -181,8 +181,8 @@ impl Gates {
         let proposals = findings.map(|found| async move {
             let (hits, misses) =
                 (found.hits.iter().map(|report| report.hits.len()).sum(), found.misses.len());
-            let answer = node.control.propose(Command::ResolveTasks(found)).await;
-            answer.inspect(|_| node.meters.looked_up(hits, misses))
+            let answer = node.live.control.propose(Command::ResolveTasks(found)).await;
+            answer.inspect(|_| node.monitoring.meters.looked_up(hits, misses))
         });
         let answers = join_all(proposals).await;
         Ok(match answers.iter().any(Result::is_ok) {
@@ -197,8 +197,9 @@ impl Gates {
 pub async fn open_gates(node: Weak<Node>) {
     let mut gates = Gates::default();
     while let Some(strong) = node.upgrade() {
-        let (new_gates, mut kept, begun) =
-            (strong.new_gates.clone(), strong.control.kept.clone(), Instant::now());
+        let new_gates = strong.cache.new_gates.clone();
+        let mut kept = strong.live.control.kept.clone();
+        let begun = Instant::now();
         kept.mark_unchanged();
         let turn = gates.turn(&strong).await.unwrap_or_else(|problem| {
             tracing::debug!(reason = problem.detail, "tasks wait at their gates until the next turn");

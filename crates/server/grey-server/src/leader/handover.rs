@@ -32,12 +32,12 @@ fn log_changes(logged: &mut BTreeSet<Condition>, own: &[Trouble]) {
 pub async fn watch_health(node: Weak<Node>) {
     let (mut logged, mut outdone_since) = (BTreeSet::new(), None);
     while let Some(node) = node.upgrade() {
-        let mut role = node.role.clone();
+        let mut role = node.live.role.clone();
         let led = role.borrow().leads;
-        node.health.refresh().await;
-        log_changes(&mut logged, &node.health.own());
-        let fitter = node.health.fitter_servers();
-        if fitter.is_empty() || !node.leads() {
+        node.monitoring.health.refresh().await;
+        log_changes(&mut logged, &node.monitoring.health.own());
+        let fitter = node.monitoring.health.fitter_servers();
+        if fitter.is_empty() || !node.live.leads() {
             outdone_since = None;
         } else if outdone_since.get_or_insert_with(Instant::now).elapsed() >= HAND_OVER_AFTER {
             outdone_since = None;

@@ -18,12 +18,12 @@ pub async fn record_over_time(node: Weak<Node>) {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         let at_ms = wall_ms();
-        let read = node.control.read_local(move |replica| {
+        let read = node.live.control.read_local(move |replica| {
             let state = replica.state();
             (watched_jobs(state), turn.is_multiple_of(PROGRESS_PER_LOAD).then(|| load_of(state, at_ms)))
         });
         if let Ok((jobs, load)) = read.await {
-            node.over_time.add(at_ms, &jobs, load);
+            node.monitoring.over_time.add(at_ms, &jobs, load);
         }
     }
 }

@@ -11,14 +11,18 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn apply_retention_plans(node: Weak<Node>) {
     while let Some(node) = node.upgrade() {
-        let applied = &node.retention.applied;
+        let applied = &node.stored.retention.applied;
         let planned_at_ms = applied.view().plan.as_ref().map(|plan| plan.wall_ms);
-        if let Some(planned_at_ms) = planned_at_ms.filter(|_| node.leads())
-            && (planned_at_ms <= applied.ago(PlanRetention::DELAY_MS) || node.health.lacks_disk_space())
+        if let Some(planned_at_ms) = planned_at_ms.filter(|_| node.live.leads())
+            && (planned_at_ms <= applied.ago(PlanRetention::DELAY_MS)
+                || node.monitoring.health.lacks_disk_space())
         {
             // After a failure, the plan is still there.
             drop(
-                node.control.propose(Command::ApplyRetentionPlan(ApplyRetentionPlan { planned_at_ms })).await,
+                node.live
+                    .control
+                    .propose(Command::ApplyRetentionPlan(ApplyRetentionPlan { planned_at_ms }))
+                    .await,
             );
         }
         drop(node);

@@ -14,7 +14,7 @@ use grey_replica::Replica;
 use grey_request::Calendar;
 use tokio::task::JoinSet;
 
-use crate::node::Node;
+use crate::node::{LiveState, Node};
 use crate::schedules::{Step, step};
 
 /// Time between two searches for due runs.
@@ -39,7 +39,7 @@ pub async fn run_schedules(node: Weak<Node>) {
     loop {
         let is_more = match node.upgrade() {
             None => return,
-            Some(node) if node.leads() => run_due(&node, &mut delayed).await,
+            Some(node) if node.live.leads() => run_due(&node, &mut delayed).await,
             Some(_) => false,
         };
         if !is_more {
@@ -64,7 +64,7 @@ async fn run_due(node: &Arc<Node>, delayed: &mut BTreeMap<Key, Instant>) -> bool
         });
         found.collect::<Vec<_>>()
     };
-    let Ok(due) = node.control.read_local(read).await else { return false };
+    let Ok(due) = node.live.control.read_local(read).await else { return false };
     let is_more = due.len() == PAGE;
     let mut steps = JoinSet::new();
     for schedule in due {
@@ -90,22 +90,22 @@ async fn advance(node: &Node, due: DueSchedule) -> Option<Duration> {
         }
     };
     match step(&calendar, definition.missed, &due.progress, wall_ms())? {
-        Step::Skip { next_ms, reason } => skip(node, &due, next_ms, reason).await,
+        Step::Skip { next_ms, reason } => skip(&node.live, &due, next_ms, reason).await,
         Step::Run(run) => {
-            let submitted = match node.must_have_room() {
-                Ok(()) => node.control.propose(Command::StartScheduledRun(fire(&due.key, run))).await,
+            let submitted = match node.stored.must_have_room() {
+                Ok(()) => node.live.control.propose(Command::StartScheduledRun(fire(&due.key, run))).await,
                 Err(problem) => Err(problem),
             };
             match submitted {
                 Ok(answer) => {
                     if let (Some(traces), Answer::Submitted { job, tasks, duplicate: false }) =
-                        (&node.traces, answer)
+                        (&node.monitoring.traces, answer)
                     {
                         traces.submitted(job, tasks.count, None);
                     }
                     None
                 }
-                Err(problem) => refused(node, &due, &run, problem).await,
+                Err(problem) => refused(&node.live, &due, &run, problem).await,
             }
         }
     }
@@ -123,14 +123,14 @@ fn fire(key: &Key, run: DueRun) -> StartScheduledRun {
 }
 
 /// Gives up a refused run, or tries it again later with the reason in the state.
-async fn refused(node: &Node, due: &DueSchedule, run: &DueRun, problem: Problem) -> Option<Duration> {
+async fn refused(live: &LiveState, due: &DueSchedule, run: &DueRun, problem: Problem) -> Option<Duration> {
     tracing::info!(schedule = due.key.1, reason = problem.detail, "a scheduled run was refused");
     match problem.code {
         // The schedule was changed or removed in the meantime.
         ErrorCode::Conflict | ErrorCode::NotFound => Some(POLL_INTERVAL),
         ErrorCode::RateExceeded | ErrorCode::QueueFull | ErrorCode::QuotaInUse | ErrorCode::DiskFull => {
             if due.progress.delayed_by != problem.detail {
-                skip(node, due, run.expected_ms, problem.detail).await;
+                skip(live, due, run.expected_ms, problem.detail).await;
             }
             Some(RETRY_INTERVAL)
         }
@@ -139,11 +139,11 @@ async fn refused(node: &Node, due: &DueSchedule, run: &DueRun, problem: Problem)
         | ErrorCode::OutcomeUnknown
         | ErrorCode::SecretsLocked
         | ErrorCode::Internal => Some(RETRY_INTERVAL),
-        _ => skip(node, due, run.next_ms, problem.detail).await,
+        _ => skip(live, due, run.next_ms, problem.detail).await,
     }
 }
 
-async fn skip(node: &Node, due: &DueSchedule, next_ms: u64, mut reason: String) -> Option<Duration> {
+async fn skip(live: &LiveState, due: &DueSchedule, next_ms: u64, mut reason: String) -> Option<Duration> {
     while reason.len() > limits::MESSAGE_BYTES {
         reason.pop();
     }
@@ -151,5 +151,5 @@ async fn skip(node: &Node, due: &DueSchedule, next_ms: u64, mut reason: String) 
     let expected_ms = due.progress.next_due_ms;
     let body = SkipRuns { tenant, name, expected_ms, next_ms, reason, wall_ms: wall_ms() };
     // Another leader can have taken over.
-    node.control.propose(Command::SkipRuns(body)).await.err().map(|_| RETRY_INTERVAL)
+    live.control.propose(Command::SkipRuns(body)).await.err().map(|_| RETRY_INTERVAL)
 }

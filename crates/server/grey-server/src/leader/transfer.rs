@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use grey_api::{ErrorCode, Problem};
 use grey_replica::{NoSuccessor, ReplicaError};
 
-use crate::node::Node;
+use crate::node::{LiveState, Node};
 use crate::problems::not_leading;
 use crate::threads::refusal_recorder::record_last_refusals;
 
@@ -22,10 +22,10 @@ const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Asks another server to lead, and gives it a moment to catch up.
-async fn ask(node: &Node, to: Option<u64>) -> Result<u64, ReplicaError> {
+async fn ask(live: &LiveState, to: Option<u64>) -> Result<u64, ReplicaError> {
     let begun = Instant::now();
     loop {
-        match node.control.transfer_leadership(to).await {
+        match live.control.transfer_leadership(to).await {
             Err(ReplicaError::NoSuccessor(reason))
                 if !matches!(reason, NoSuccessor::DoesNotVote(_)) && begun.elapsed() < CATCH_UP_TIMEOUT =>
             {
@@ -38,17 +38,17 @@ async fn ask(node: &Node, to: Option<u64>) -> Result<u64, ReplicaError> {
 
 /// Transfers leadership and returns the new leader.
 pub async fn transfer(node: &Node, to: Option<u64>) -> Result<u64, Problem> {
-    record_last_refusals(&node.refusals, &node.control).await;
-    let (begun, mut role) = (Instant::now(), node.role.clone());
+    record_last_refusals(&node.monitoring.refusals, &node.live.control).await;
+    let (begun, mut role) = (Instant::now(), node.live.role.clone());
     while begun.elapsed() < ELECTION_TIMEOUT {
-        let asked = match ask(node, to).await {
-            Ok(asked) if asked == node.server => return Ok(asked),
+        let asked = match ask(&node.live, to).await {
+            Ok(asked) if asked == node.live.server => return Ok(asked),
             // This server has lost leadership, perhaps by its own earlier request. The wait below finds the new leader.
             Err(ReplicaError::NotLeader { .. }) => None,
             asked => Some(asked.map_err(|error| not_leading(&error))?),
         };
         let within = ELECTION_WAIT.min(ELECTION_TIMEOUT.saturating_sub(begun.elapsed()));
-        let another = role.wait_for(|role| !role.leads && ![0, node.server].contains(&role.leader));
+        let another = role.wait_for(|role| !role.leads && ![0, node.live.server].contains(&role.leader));
         if let Ok(Ok(role)) = tokio::time::timeout(within, another).await {
             return Ok(role.leader);
         }
@@ -61,7 +61,7 @@ pub async fn transfer(node: &Node, to: Option<u64>) -> Result<u64, Problem> {
 
 /// Transfers leadership to a server that is fit and in step. Returns the new leader, if any.
 pub async fn transfer_to_ready(node: &Node) -> Option<u64> {
-    transfer_to_one_of(node, node.health.fit_servers().await).await
+    transfer_to_one_of(node, node.monitoring.health.fit_servers().await).await
 }
 
 /// Transfers leadership to the first of these servers that can lead, and returns the new leader.
@@ -79,12 +79,13 @@ pub(super) async fn transfer_to_one_of(node: &Node, servers: Vec<u64>) -> Option
 
 /// Transfers leadership before the server ends, so that clients do not wait for an election.
 pub async fn hand_over(node: &Node) {
-    if !node.leads() || node.membership().servers().all(|place| place.number == node.server) {
+    if !node.live.leads() || node.live.membership().servers().all(|place| place.number == node.live.server) {
         return;
     }
     let handed = async {
         // A server that does not answer would delay `transfer_to_ready`, so only an unfit one is worth it.
         let is_one_unfit = node
+            .monitoring
             .health
             .others()
             .values()

@@ -20,15 +20,15 @@ pub async fn expire_uploads(node: Weak<Node>) {
     loop {
         tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
         let Some(node) = node.upgrade() else { return };
-        if !node.leads() {
+        if !node.live.leads() {
             continue;
         }
         let until_ms = wall_ms().saturating_sub(CHECK_INTERVAL_MS);
         let read = move |replica: &Replica| -> BTreeSet<TenantId> {
             replica.state().tenants_of_idle_uploads(until_ms).take(RESERVATIONS_READ).collect()
         };
-        let pause = MAX_UPLOAD_PAUSE + node.retention.applied.delay(MAX_UPLOAD_PAUSE);
-        for tenant in node.control.read_local(read).await.unwrap_or_default() {
+        let pause = MAX_UPLOAD_PAUSE + node.stored.retention.applied.delay(MAX_UPLOAD_PAUSE);
+        for tenant in node.live.control.read_local(read).await.unwrap_or_default() {
             // After a failure, the next turn or the next leader tries again.
             drop(end_idle(&node, tenant, pause).await);
         }

@@ -15,7 +15,7 @@ use grey_replica::Replica;
 
 use crate::auth::Scope;
 use crate::history::reports::Results;
-use crate::node::Node;
+use crate::node::{LiveState, Node, StoredWork};
 use crate::submission::{Unplaceable, flow, inherited_labels, propose_as, rerun_spec, trace_job};
 use crate::views::{self, TASKS_READ, TaskFacts};
 
@@ -39,24 +39,25 @@ pub async fn start_requested(node: Weak<Node>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
-        if !node.leads() {
+        if !node.live.leads() {
             continue;
         }
         refused.retain(|_, until| *until > Instant::now());
-        if let Err(problem) = open_deferred(&node).await.and(start_batches(&node, &mut refused).await) {
+        if let Err(problem) = open_deferred(&node.stored).await.and(start_batches(&node, &mut refused).await)
+        {
             tracing::debug!(reason = problem.detail, "verifications wait");
         }
     }
 }
 
-async fn open_deferred(node: &Node) -> Result<(), Problem> {
+async fn open_deferred(stored: &StoredWork) -> Result<(), Problem> {
     let mut after = JobId(0);
     while let Some((job, tasks)) =
-        node.control.read_local(move |replica: &Replica| replica.state().next_deferred(after)).await?
+        stored.live.control.read_local(move |replica: &Replica| replica.state().next_deferred(after)).await?
     {
         // Room appears all the time, and filling each bit of it would keep the re-executions from starting.
         let may_have_more = tasks.len() == limits::CHECK_BATCH;
-        let opened = open(node, job, tasks).await;
+        let opened = open(stored, job, tasks).await;
         if let Err(problem) = &opened {
             tracing::debug!(%job, reason = problem.detail, "deferred verifications wait");
         }
@@ -68,11 +69,11 @@ async fn open_deferred(node: &Node) -> Result<(), Problem> {
 }
 
 /// Opens the verifications of those tasks that are in the group of the first one.
-async fn open(node: &Node, job: JobId, tasks: Vec<TaskId>) -> Result<(), Problem> {
+async fn open(stored: &StoredWork, job: JobId, tasks: Vec<TaskId>) -> Result<(), Problem> {
     let Some(first) = tasks.first() else { return Ok(()) };
-    node.control.read_with_history(|_| ()).await?;
-    let facts = views::facts(node, *first).await?;
-    let (group, mut results) = (facts.group, Results::new(node.records.clone()));
+    stored.live.control.read_with_history(|_| ()).await?;
+    let facts = views::facts(stored, *first).await?;
+    let (group, mut results) = (facts.group, Results::new(stored.records.clone()));
     let attempt_of = move |task| {
         let missing =
             || Problem::new(ErrorCode::NotRetained, format!("the result of {task} is not in history"));
@@ -83,9 +84,14 @@ async fn open(node: &Node, job: JobId, tasks: Vec<TaskId>) -> Result<(), Problem
     };
     let attempts = spawn_blocking(read).await;
     let attempts = attempts.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))??;
-    let results = views::verdicts::compared(node, &facts, attempts).await?;
+    let results = views::verdicts::compared(stored, &facts, attempts).await?;
     let reexecutions = facts.spec.options.reexecutions.unwrap_or(1);
-    node.control.propose(Command::OpenDeferred(OpenDeferred { job, reexecutions, results })).await.map(drop)
+    stored
+        .live
+        .control
+        .propose(Command::OpenDeferred(OpenDeferred { job, reexecutions, results }))
+        .await
+        .map(drop)
 }
 
 async fn start_batches(node: &Node, refused: &mut BTreeMap<TenantId, Instant>) -> Result<(), Problem> {
@@ -93,7 +99,7 @@ async fn start_batches(node: &Node, refused: &mut BTreeMap<TenantId, Instant>) -
     while let Some(from) = next {
         let read = move |replica: &Replica| replica.state().check_batches(from, TASKS_READ);
         let batches;
-        (batches, next) = node.control.read_local(read).await?;
+        (batches, next) = node.live.control.read_local(read).await?;
         for batch in batches {
             let used = used.entry(batch.tenant).or_default();
             if refused.contains_key(&batch.tenant) || *used >= TURN {
@@ -117,29 +123,29 @@ async fn start(node: &Node, batch: &CheckBatch) -> Result<(), Problem> {
     while let Some(tasks @ &[first, ..]) = left.get(..size.min(left.len())) {
         let mut input_bytes = 0;
         let started = async {
-            let facts = views::facts(node, first).await?;
-            let submission = submission(node, &facts, tasks, &batch.submitter).await?;
+            let facts = views::facts(&node.stored, first).await?;
+            let submission = submission(&node.stored, &facts, tasks, &batch.submitter).await?;
             input_bytes = submission.inputs().stored().total();
             let taken = tasks.get(..submission.groups.len()).unwrap_or(tasks);
             let command = |submission| CheckBatch::command(taken, submission);
             let (created, _) =
                 propose_as(node, Scope::All, submission, &[], Some(facts.job), Unplaceable::Queue, command)
                     .await?;
-            trace_job(node, None, &created);
+            trace_job(&node.monitoring, None, &created);
             Ok::<_, Problem>(taken.len())
         };
         let done = match started.await {
             Ok(count) => count,
             Err(problem) => {
                 let stored = move |replica: &Replica| replica.state().stored_by(tenant).total();
-                let needed_bytes = node.control.read_local(stored).await?.saturating_add(input_bytes);
+                let needed_bytes = node.live.control.read_local(stored).await?.saturating_add(input_bytes);
                 if !is_final(&problem, tasks.len() * usize::from(batch.reexecutions), needed_bytes) {
                     return Err(problem);
                 } else if tasks.len() > 1 {
                     size = tasks.len() / 2;
                     continue;
                 }
-                abandon(node, first, &problem).await;
+                abandon(&node.live, first, &problem).await;
                 1
             }
         };
@@ -165,13 +171,13 @@ fn is_final(problem: &Problem, reexecutions: usize, needed_bytes: u64) -> bool {
 }
 
 /// Ends a verification after a final refusal.
-async fn abandon(node: &Node, task: TaskId, problem: &Problem) {
+async fn abandon(live: &LiveState, task: TaskId, problem: &Problem) {
     let mut reason = format!("no re-execution could start: {}", problem.detail);
     while reason.len() > limits::MESSAGE_BYTES {
         reason.pop();
     }
     let command = Command::AbandonVerification(AbandonVerification { task, reason });
-    if let Err(problem) = node.control.propose(command).await {
+    if let Err(problem) = live.control.propose(command).await {
         tracing::info!(%task, reason = problem.detail, "a verification could not be ended");
     }
 }
@@ -179,23 +185,23 @@ async fn abandon(node: &Node, task: TaskId, problem: &Problem) {
 /// A job that computes the same as some tasks of 1 group, or as the first ones if they are large. `facts` are those of
 /// the first.
 async fn submission(
-    node: &Node,
+    stored: &StoredWork,
     facts: &TaskFacts,
     tasks: &[TaskId],
     submitter: &str,
 ) -> Result<Submit, Problem> {
     let task = facts.task;
-    if node.retention.applied.is_deleted(facts.job) {
+    if stored.retention.applied.is_deleted(facts.job) {
         return Err(Problem::new(
             ErrorCode::NotRetained,
             format!("the files of job {} were deleted", facts.job),
         ));
     }
-    let flow = views::flow(node, facts.job).await?;
+    let flow = views::flow(stored, facts.job).await?;
     let (mut groups, mut bytes) = (Vec::new(), 0);
     for task in tasks {
         let mut spec =
-            rerun_spec::for_single_rerun(node, &facts.of_ended_sibling(*task), flow.as_ref()).await?;
+            rerun_spec::for_single_rerun(stored, &facts.of_ended_sibling(*task), flow.as_ref()).await?;
         (spec.options.cache, spec.options.refresh, spec.options.read_check) = (None, None, None);
         bytes += postcard::to_allocvec(&(&spec, &spec.options)).map_or(0, |encoded| encoded.len());
         groups.push(GroupSubmission { spec, count: 1 });

@@ -15,7 +15,7 @@ use grey_proof::{DigestBuilder, utc};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-use crate::node::Node;
+use crate::node::{LiveState, Node};
 use crate::submission::webhook::{Unsigned, signing_key};
 use crate::views;
 use crate::webhooks::{Event, SigningKey, Undelivered, Webhooks};
@@ -117,17 +117,17 @@ pub async fn deliver_webhooks(node: Weak<Node>) {
             results.extend(sent.ok());
         }
         let Some(strong) = node.upgrade() else { return };
-        if !strong.leads() {
+        if !strong.live.leads() {
             // The next leader sends them again.
             requests.abort_all();
             (in_flight, results) = (InFlight::default(), Vec::new());
             while requests.join_next().await.is_some() {}
             continue;
         }
-        if !record(&strong, &mut results, &mut in_flight).await {
+        if !record(&strong.live, &mut results, &mut in_flight).await {
             continue;
         }
-        let Ok(due) = due(&strong, after).await else { return };
+        let Ok(due) = due(&strong.live, after).await else { return };
         // A page that is full ends within a tenant, or with it. Its other deliveries come after those of later tenants.
         after = due.last().filter(|_| due.len() == PAGE).map_or(TenantId(0), |last| last.tenant);
         for due in in_flight.in_turn(due) {
@@ -139,12 +139,12 @@ pub async fn deliver_webhooks(node: Weak<Node>) {
 }
 
 /// Records results. Returns `false` if that failed, and keeps them.
-async fn record(node: &Node, results: &mut Vec<WebhookResult>, in_flight: &mut InFlight) -> bool {
+async fn record(live: &LiveState, results: &mut Vec<WebhookResult>, in_flight: &mut InFlight) -> bool {
     while !results.is_empty() {
         let count = results.len().min(limits::WEBHOOK_RESULTS);
         let part: Vec<WebhookResult> = results.iter().take(count).cloned().collect();
         let command = Command::RecordWebhooks(RecordWebhooks { results: part });
-        if let Err(problem) = node.control.propose(command).await {
+        if let Err(problem) = live.control.propose(command).await {
             tracing::info!(reason = problem.detail, "results of webhooks are not recorded yet");
             return false;
         }
@@ -155,7 +155,7 @@ async fn record(node: &Node, results: &mut Vec<WebhookResult>, in_flight: &mut I
     true
 }
 
-async fn due(node: &Node, after: TenantId) -> Result<Vec<Due>, Problem> {
+async fn due(live: &LiveState, after: TenantId) -> Result<Vec<Due>, Problem> {
     let now_ms = wall_ms();
     // Those in flight come first, and must not hide the others.
     let most = 2 * MAX_HOST_REQUESTS;
@@ -173,7 +173,7 @@ async fn due(node: &Node, after: TenantId) -> Result<Vec<Due>, Problem> {
         });
         due.collect()
     };
-    node.control.read_local(read).await
+    live.control.read_local(read).await
 }
 
 /// Sends the webhook of a job once. It holds the node only before the request, which can take long.
@@ -208,7 +208,7 @@ async fn prepare(
     let node = node.upgrade().ok_or_else(|| failed("the server stops".to_owned()))?;
     let key = signing_key(&node, due.tenant, &due.webhook.secret).await;
     let key = key.map_err(|(Unsigned::Missing(reason) | Unsigned::Wrong(reason))| failed(reason))?;
-    let data = views::job(&node, due.job).await.map_err(|problem| Undelivered {
+    let data = views::job(&node.stored, due.job).await.map_err(|problem| Undelivered {
         is_final: problem.code == ErrorCode::NotRetained,
         reason: problem.detail,
     })?;
@@ -218,7 +218,7 @@ async fn prepare(
     let body = serde_json::to_vec(&Message { kind: "job.ended", timestamp, text: sentence(&data), data });
     let body = body.map_err(|error| failed(error.to_string()))?;
     let mut id = DigestBuilder::domain("grey/webhook/v1");
-    id.field(&node.signing.cluster.0);
+    id.field(&node.keys.signing.cluster.0);
     id.number(due.job.0);
     let id: String = id.finish().to_string().chars().take(32).collect();
     let event = Event { id: format!("msg_{id}"), timestamp_s: now_ms / 1_000, body };

@@ -1,9 +1,10 @@
 //! Limits the messages of a call by their announced length, before the decoder reserves memory for them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use grey_proof::Digest;
+use parking_lot::Mutex;
 use tonic::Status;
 
 use super::calls::Call;
@@ -57,7 +58,7 @@ impl Frames {
             )));
         }
         if let Some((buffers, caller)) = self.account.as_ref().filter(|_| size_bytes > self.largest_bytes) {
-            let mut buffers = buffers.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut buffers = buffers.lock();
             let total = buffers.get(caller).unwrap_or(&0) + (size_bytes - self.largest_bytes);
             if total > MAX_BUFFERED_BYTES {
                 return Err(Status::unavailable(format!(
@@ -75,7 +76,7 @@ impl Frames {
 impl Drop for Frames {
     fn drop(&mut self) {
         let Some((buffers, caller)) = &self.account else { return };
-        let mut buffers = buffers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffers = buffers.lock();
         let rest = buffers.remove(caller).unwrap_or(0).saturating_sub(self.largest_bytes);
         buffers.extend((rest > 0).then_some((*caller, rest)));
     }
@@ -116,6 +117,6 @@ mod tests {
         assert_eq!(calls.len(), MAX_BUFFERED_BYTES / call.max_bytes);
         assert!(open(Some(Digest::ZERO)).is_some());
         drop(calls);
-        assert!(buffers.lock().unwrap().is_empty());
+        assert!(buffers.lock().is_empty());
     }
 }

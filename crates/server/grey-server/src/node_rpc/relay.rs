@@ -1,7 +1,7 @@
 //! Carries a worker's connection to another server. The worker authenticates there itself, so it gains no right.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -12,6 +12,7 @@ use grey_node::node_client::{open_socket, read_pieces, write_pieces};
 use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_wire::{RelayPiece, decode_digest};
+use parking_lot::Mutex;
 use tonic::{Status, Streaming};
 
 use super::gate::invalid;
@@ -29,7 +30,7 @@ pub struct Relays(Mutex<BTreeMap<Digest, Arc<()>>>);
 impl Relays {
     fn permit(&self, worker: Digest) -> Result<Arc<()>, Status> {
         let count = |entry: &Arc<()>| Arc::strong_count(entry) - 1;
-        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.0.lock();
         open.retain(|_, entry| count(entry) > 0);
         if open.get(&worker).map_or(0, count) >= MAX_PER_WORKER
             || open.values().map(count).sum::<usize>() >= MAX_RELAYS

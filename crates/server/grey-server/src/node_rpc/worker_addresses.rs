@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The number of connections from each address.
 type Counts = BTreeMap<IpAddr, usize>;
@@ -20,7 +22,7 @@ pub(super) struct ConnectedFrom {
 impl WorkerAddresses {
     fn counts(&self) -> MutexGuard<'_, Counts> {
         // No code panics between two changes that belong together.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn connected(&self, address: IpAddr) -> ConnectedFrom {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::stream::FuturesUnordered;
@@ -14,6 +14,7 @@ use grey_node::node_client::Servers;
 use grey_node::spawn::spawn_future;
 use grey_proof::{Certificate, Digest, Envelope, LogTree, ProofError, Role, SignedCheckpoint, VerifyingKey};
 use grey_wire::CosignReply;
+use parking_lot::MutexGuard;
 use tokio::sync::Mutex;
 
 use super::prover::{Prover, issuers, needed};
@@ -95,7 +96,7 @@ impl Last {
 
 /// Servers that did not answer in time. They still get requests, but are not awaited until they have signed again.
 #[derive(Default)]
-struct Silent(std::sync::Mutex<BTreeMap<u64, Asked>>);
+struct Silent(parking_lot::Mutex<BTreeMap<u64, Asked>>);
 
 /// Whether a request to a silent server is in flight. One at a time is enough.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,7 +114,7 @@ struct Round {
 
 impl Silent {
     fn known(&self) -> MutexGuard<'_, BTreeMap<u64, Asked>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Selects the other voters to ask. Silent ones with a request in flight are left out, unless a quorum needs them.

@@ -43,7 +43,9 @@ impl Page<'_> {
             return;
         }
         // Its digest stays in the bundle after its content has expired.
-        if let Ok(entries) = Handle::current().block_on(directories::listing(&self.node.blobs, directory)) {
+        if let Ok(entries) =
+            Handle::current().block_on(directories::listing(&self.node.stored.blobs, directory))
+        {
             BundleWriter::directory(directory.digest, &entries, &mut self.lines);
         }
     }
@@ -51,13 +53,14 @@ impl Page<'_> {
 
 /// The lines for the selected tasks of a job, and the task at which the next page begins.
 pub fn page(node: &Node, job: JobId, selection: Selection) -> Result<(Vec<u8>, Option<TaskId>), Problem> {
-    let mut groups = Handle::current().block_on(JobGroups::of(node, job))?;
+    let mut groups = Handle::current().block_on(JobGroups::of(&node.stored, job))?;
     let mut page = Page { node, lines: Vec::new(), listed: BTreeSet::new() };
-    let (runtime, mut proofs) = (Handle::current(), ResultProofs::new(&node.prover, &node.records));
+    let (runtime, mut proofs) =
+        (Handle::current(), ResultProofs::new(&node.keys.prover, &node.stored.records));
     let mut writer = BundleWriter::begin(job.0, &mut page.lines);
     let (mut results, mut of_sources) =
-        (Results::new(node.records.clone()), Results::new(node.records.clone()));
-    let is_deleted = node.retention.applied.is_deleted(job);
+        (Results::new(node.stored.records.clone()), Results::new(node.stored.records.clone()));
+    let is_deleted = node.stored.retention.applied.is_deleted(job);
     for (tasks, spec) in groups.groups.clone() {
         let inputs = spec.options.directories.iter().flatten().map(|directory| &directory.content);
         if tasks.first < selection.first || is_deleted {
@@ -108,7 +111,7 @@ pub fn page(node: &Node, job: JobId, selection: Selection) -> Result<(Vec<u8>, O
                 bundled.manifest = Some(salts.seal(&manifest));
                 bundled.program = selection.has_commands.then(|| (salts.program, program.clone()));
                 // Unknown inputs stay sealed. A verifier names the task.
-                let found = group.of(node, task, &mut of_sources).ok().filter(|_| !is_deleted);
+                let found = group.of(&node.stored, task, &mut of_sources).ok().filter(|_| !is_deleted);
                 bundled.inputs =
                     found.filter(|found| !spec.skips_failures() || found.manifest == manifest).map(|found| {
                         let (given, sources) = (given.clone(), found.gathered.sources);

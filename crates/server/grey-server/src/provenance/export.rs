@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 
 use super::inputs::{JobGroups, TaskInputs};
 use crate::history::reports::{Attempt, Results};
-use crate::node::Node;
+use crate::node::{Node, StoredWork};
 use crate::proofs::ResultProofs;
 use crate::views;
 
@@ -17,19 +17,19 @@ use crate::views;
 const MAX_SHOWN_INPUTS: usize = 1_000;
 
 /// The last attempt of a task with its inputs. They are those that its worker has signed.
-fn signed_inputs(node: &Node, task: TaskId) -> Result<(Attempt, Definition, TaskInputs), Problem> {
+fn signed_inputs(stored: &StoredWork, task: TaskId) -> Result<(Attempt, Definition, TaskInputs), Problem> {
     let runtime = Handle::current();
-    let (facts, attempt) = runtime.block_on(views::ended_attempt(node, task, None))?;
+    let (facts, attempt) = runtime.block_on(views::ended_attempt(stored, task, None))?;
     let Some(manifest) = attempt.manifest() else {
         let detail = format!("the statement of task {task} does not cover its inputs");
         let causes = "it ran no program, or it ran before the upgrade of its cluster or worker";
         return Err(Problem::new(ErrorCode::NotFound, detail).hint(causes));
     };
-    node.retention.must_not_be_deleted(facts.job, format_args!("the provenance of task {task}"))?;
-    let mut groups = runtime.block_on(JobGroups::of(node, facts.job))?;
+    stored.retention.must_not_be_deleted(facts.job, format_args!("the provenance of task {task}"))?;
+    let mut groups = runtime.block_on(JobGroups::of(stored, facts.job))?;
     let group = groups.group(task)?;
     group.definition.resume_from(attempt.resumed());
-    let inputs = group.of(node, task, &mut Results::new(node.records.clone()))?;
+    let inputs = group.of(stored, task, &mut Results::new(stored.records.clone()))?;
     if inputs.manifest != manifest {
         let detail =
             format!("the worker of task {task} has signed other inputs than the cluster's records give it");
@@ -38,8 +38,8 @@ fn signed_inputs(node: &Node, task: TaskId) -> Result<(Attempt, Definition, Task
     Ok((attempt, group.definition.clone(), inputs))
 }
 
-pub fn provenance(node: &Node, task: TaskId) -> Result<TaskProvenance, Problem> {
-    let (_, Definition { given, .. }, inputs) = signed_inputs(node, task)?;
+pub fn provenance(stored: &StoredWork, task: TaskId) -> Result<TaskProvenance, Problem> {
+    let (_, Definition { given, .. }, inputs) = signed_inputs(stored, task)?;
     let of_item = inputs.item.iter().filter_map(|item| item.file.as_ref());
     let all = given.files.iter().chain(of_item).chain(inputs.gathered.files.iter());
     let shown = all.clone().take(MAX_SHOWN_INPUTS).map(|input| ProvenanceInput {
@@ -64,7 +64,7 @@ pub fn provenance(node: &Node, task: TaskId) -> Result<TaskProvenance, Problem> 
 }
 
 /// The names and digests of an attempt's output files, and of its standard output if it has any or nothing else.
-fn subjects(node: &Node, attempt: &Attempt) -> Result<Vec<(String, Digest)>, Problem> {
+fn subjects(stored: &StoredWork, attempt: &Attempt) -> Result<Vec<(String, Digest)>, Problem> {
     let Some(result) = attempt.result() else { return Ok(Vec::new()) };
     let mut subjects: Vec<(String, Digest)> = match result.directory() {
         None => result
@@ -73,7 +73,7 @@ fn subjects(node: &Node, attempt: &Attempt) -> Result<Vec<(String, Digest)>, Pro
             .map(|file| (String::from_utf8_lossy(&file.path).into_owned(), file.content.digest()))
             .collect(),
         Some(directory) => {
-            let entries = Handle::current().block_on(directories::listing(&node.blobs, directory)).ok();
+            let entries = Handle::current().block_on(directories::listing(&stored.blobs, directory)).ok();
             let is_signed =
                 |entries: &Vec<_>| grey_directory::digest_of_listing(entries).ok() == Some(directory.digest);
             let gone =
@@ -102,16 +102,16 @@ pub fn slsa(
     has_commands: bool,
     only: Option<Digest>,
 ) -> Result<Envelope, Problem> {
-    let (attempt, definition, inputs) = signed_inputs(node, task)?;
+    let (attempt, definition, inputs) = signed_inputs(&node.stored, task)?;
     if !attempt.outcome().is_some_and(grey_core::Outcome::is_success) {
         return Err(Problem::new(
             ErrorCode::Conflict,
             format!("task {task} has not succeeded, so it has built nothing"),
         ));
     }
-    let proof =
-        Handle::current().block_on(ResultProofs::new(&node.prover, &node.records).single(task, &attempt))?;
-    let checks = proof.verify(&node.signing.root, &Evidence::default()).checks;
+    let proof = Handle::current()
+        .block_on(ResultProofs::new(&node.keys.prover, &node.stored.records).single(task, &attempt))?;
+    let checks = proof.verify(&node.keys.signing.root, &Evidence::default()).checks;
     if let Some(refusal) = checks.into_iter().find_map(|check| check.refusal) {
         return Err(Problem::new(
             ErrorCode::Conflict,
@@ -124,7 +124,7 @@ pub fn slsa(
         return Err(Problem::new(ErrorCode::Conflict, detail)
             .hint("run it again without `grey task exec` or `grey task port`"));
     }
-    let mut subjects = subjects(node, &attempt)?;
+    let mut subjects = subjects(&node.stored, &attempt)?;
     if let Some(only) = only {
         subjects.retain(|(_, digest)| *digest == only);
         if subjects.is_empty() {
@@ -141,5 +141,5 @@ pub fn slsa(
         item: inputs.item.as_ref(),
         gathered: &inputs.gathered.files,
     };
-    Ok(provenance.sign_for_tenant(&proof, &node.prover.export_key(proof.claims().tenant)?))
+    Ok(provenance.sign_for_tenant(&proof, &node.keys.prover.export_key(proof.claims().tenant)?))
 }

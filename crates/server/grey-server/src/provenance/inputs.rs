@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::history::outputs::{OutputWalk, OutputsError, Placed};
 use crate::history::reports::Results;
-use crate::node::Node;
+use crate::node::{Node, StoredWork};
 use crate::views;
 
 /// Runs code that reads history, and that waits for the node in between.
@@ -72,12 +72,12 @@ impl GroupInputs {
 
     pub(crate) fn of(
         &mut self,
-        node: &Node,
+        stored: &StoredWork,
         task: TaskId,
         results: &mut Results,
     ) -> Result<TaskInputs, Problem> {
         let index = self.spec.index_of(self.first, task);
-        let item = self.item(node, index)?.map(|item| item.for_task(&self.spec).manifest_entry());
+        let item = self.item(stored, index)?.map(|item| item.for_task(&self.spec).manifest_entry());
         let wanted = self.stage.as_ref().map(|stage| stage.sources_of(&self.spec, task)).unwrap_or_default();
         self.with(index, item, wanted, results)
     }
@@ -103,11 +103,11 @@ impl GroupInputs {
     }
 
     /// The item of a task, while its list is stored.
-    pub(crate) fn item_text(&mut self, node: &Node, task: TaskId) -> Option<String> {
-        Some(self.item(node, self.spec.index_of(self.first, task)).ok()??.text)
+    pub(crate) fn item_text(&mut self, stored: &StoredWork, task: TaskId) -> Option<String> {
+        Some(self.item(stored, self.spec.index_of(self.first, task)).ok()??.text)
     }
 
-    fn item(&mut self, node: &Node, index: u32) -> Result<Option<ListedItem>, Problem> {
+    fn item(&mut self, stored: &StoredWork, index: u32) -> Result<Option<ListedItem>, Problem> {
         let items = self.stage.as_ref().and_then(|stage| stage.items);
         let list = match (items, items.and_then(Items::list)) {
             (Some(Items::Numbers(first)), _) => return Ok(Some(ListedItem::number(first, index))),
@@ -115,11 +115,12 @@ impl GroupInputs {
             _ => return Ok(None),
         };
         let open = async {
-            node.blobs
+            stored
+                .blobs
                 .ensure(&list.digest)
                 .await
                 .map_err(|_| gone("its list of items is no longer stored"))?;
-            node.items.list(&node.blobs.local, list).await.map_err(gone)
+            stored.items.list(&stored.blobs.local, list).await.map_err(gone)
         };
         let list = self.list.get_or_insert_with(|| Handle::current().block_on(open));
         list.as_ref().map_err(Clone::clone)?.item(index).map(Some).map_err(gone)
@@ -161,10 +162,14 @@ pub(crate) struct JobGroups {
 }
 
 impl JobGroups {
-    pub(crate) async fn of(node: &Node, job: JobId) -> Result<JobGroups, Problem> {
+    pub(crate) async fn of(stored: &StoredWork, job: JobId) -> Result<JobGroups, Problem> {
         let groups =
-            views::groups(node, job).await?.1.into_iter().map(|(tasks, spec)| (tasks, Arc::new(spec)));
-        Ok(JobGroups { groups: groups.collect(), flow: views::flow(node, job).await?, open: BTreeMap::new() })
+            views::groups(stored, job).await?.1.into_iter().map(|(tasks, spec)| (tasks, Arc::new(spec)));
+        Ok(JobGroups {
+            groups: groups.collect(),
+            flow: views::flow(stored, job).await?,
+            open: BTreeMap::new(),
+        })
     }
 
     /// The group of one of its tasks.

@@ -9,29 +9,34 @@ use grey_proof::Digest;
 use grey_proof::provenance::ListedKind;
 use tokio::runtime::Handle;
 
-use crate::node::Node;
+use crate::node::StoredWork;
 use crate::problems::unreadable;
 
 /// The time for which 1 request searches.
 const SEARCH_TIME: Duration = Duration::from_secs(1);
 
-fn has_file(node: &Node, result: &AttemptResult, file: Digest) -> bool {
+fn has_file(stored: &StoredWork, result: &AttemptResult, file: Digest) -> bool {
     let Some(directory) = result.directory() else {
         return result.files.iter().any(|listed| listed.content.digest() == file);
     };
     // Expired outputs have no listing.
     let entries =
-        Handle::current().block_on(directories::listing(&node.blobs, directory)).unwrap_or_default();
+        Handle::current().block_on(directories::listing(&stored.blobs, directory)).unwrap_or_default();
     entries.iter().any(|entry| matches!(entry.kind, ListedKind::File { digest, .. } if digest == file))
 }
 
-fn producer_in(node: &Node, report: &ReportRecord, tenant: Option<&str>, file: Digest) -> Option<TaskId> {
+fn producer_in(
+    stored: &StoredWork,
+    report: &ReportRecord,
+    tenant: Option<&str>,
+    file: Digest,
+) -> Option<TaskId> {
     let mut next_leaf = 0;
     report.runs.iter().find_map(|run| {
         let (tasks, result, first_leaf) = (run.finished.tasks, &run.finished.result, next_leaf);
         next_leaf += tasks.count;
         run.context.as_ref().filter(|context| tenant.is_none_or(|tenant| *tenant == *context.tenant))?;
-        (result.outcome.is_success() && grey_node::memory::briefly(|| has_file(node, result, file)))
+        (result.outcome.is_success() && grey_node::memory::briefly(|| has_file(stored, result, file)))
             .then_some(())?;
         tasks
             .tasks()
@@ -41,16 +46,21 @@ fn producer_in(node: &Node, report: &ReportRecord, tenant: Option<&str>, file: D
 }
 
 /// Searches the reports before a position, of 1 tenant or of all.
-pub fn find(node: &Node, tenant: Option<&str>, file: Digest, before: u64) -> Result<Producer, Problem> {
+pub fn find(
+    stored: &StoredWork,
+    tenant: Option<&str>,
+    file: Digest,
+    before: u64,
+) -> Result<Producer, Problem> {
     let (begun, failed) = (Instant::now(), |error| unreadable(&error));
-    let first = node.records.reports_from(0, 1).map_err(failed)?.pop().map_or(0, |report| report.position);
-    let end = node.records.last_report_position().map_err(failed)?.map_or(0, |last| last + 1);
+    let first = stored.records.reports_from(0, 1).map_err(failed)?.pop().map_or(0, |report| report.position);
+    let end = stored.records.last_report_position().map_err(failed)?.map_or(0, |last| last + 1);
     for position in (first..end.min(before)).rev() {
-        let task = node
+        let task = stored
             .records
             .report(position)
             .map_err(failed)?
-            .and_then(|report| producer_in(node, &report, tenant, file));
+            .and_then(|report| producer_in(stored, &report, tenant, file));
         if task.is_some() || begun.elapsed() >= SEARCH_TIME {
             return Ok(Producer { task: task.map(|task| task.to_string()), next: Some(position) });
         }

@@ -19,8 +19,8 @@ mod discarded;
 mod redaction;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
-use std::sync::{Arc, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -51,8 +51,8 @@ use super::verdicts::NeededVerdicts;
 use super::{Cutoffs, RetentionState, open_ms, scan_interval};
 use crate::auth::blob_access::BlobAccess;
 use crate::history::records::Records;
-use crate::leader::raise::is_served;
 use crate::messages::{HistoryGap, HistoryRequest, Message};
+use crate::raise_obstacle::is_served;
 
 /// How much of a segment is read at once, in bytes.
 const READ_BYTES: usize = 1024 * 1024;
@@ -325,7 +325,7 @@ impl Collector {
         });
         self.publish_count();
         let largest = core::mem::take(&mut self.job_sizes).largest(JOBS_REMEMBERED);
-        *self.wiring.retention.largest_jobs.lock().unwrap_or_else(PoisonError::into_inner) = largest;
+        *self.wiring.retention.largest_jobs.lock() = largest;
         let (segments, mut in_bucket) = (self.remove_segments(&over)?, None);
         self.remove_audit_records()?;
         let is_disk_a_cache = self.shared_store().is_some();

@@ -16,7 +16,7 @@ mod stop;
 mod stopwatch;
 mod verdicts;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 pub use agreement::Agreement;
@@ -31,6 +31,7 @@ use grey_store::Horizons;
 pub use live::LiveReferences;
 pub(crate) use live::Needed;
 pub(crate) use note::Gathered;
+use parking_lot::Mutex;
 pub(crate) use required::required_blobs;
 
 use crate::history::applied_retention::{AppliedRetention, RetentionView};
@@ -145,14 +146,14 @@ impl RetentionState {
     /// ones. Blocks the thread.
     fn announce(&self) -> Cutoffs {
         let cutoffs = self.current_cutoffs();
-        *self.cutoffs.lock().unwrap_or_else(PoisonError::into_inner) = cutoffs;
+        *self.cutoffs.lock() = cutoffs;
         drop(self.naming.blocking_write());
         cutoffs
     }
 
     /// Records the result of a scan.
     fn looked(&self, now_ms: u64, swept: Option<Swept>, removed_segments: u64) {
-        let mut status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut status = self.status.lock();
         status.removed_segments += removed_segments;
         // Not every scan counts the blobs of a bucket.
         let Some(swept) = swept else { return };
@@ -185,7 +186,7 @@ impl RetentionState {
     /// Whether a new job can use the output files of a job that ended at `ended_at_ms`. Small files are in its records.
     pub(crate) fn may_be_named(&self, records: &Records, ended_at_ms: u64, are_small: bool) -> bool {
         let view = self.applied.view();
-        let cutoffs = self.cutoffs.lock().unwrap_or_else(PoisonError::into_inner).agreed(&view).horizons;
+        let cutoffs = self.cutoffs.lock().agreed(&view).horizons;
         let Horizons { results_ms, history_ms, .. } = cutoffs.later(records.horizons());
         // Other servers may have removed what the cluster has released, before this one's next scan.
         let released_ms = view.released_ms(Retained::History);
@@ -209,13 +210,13 @@ impl RetentionState {
 
     /// The jobs with the most output as of the last scan, largest first.
     pub(crate) fn largest_jobs(&self) -> Vec<(JobId, u64)> {
-        let largest = self.largest_jobs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let largest = self.largest_jobs.lock().clone();
         largest.into_iter().filter(|(job, _)| !self.applied.is_deleted(*job)).collect()
     }
 
     /// The retention times, and the amount of data as of the last scan.
     pub fn status(&self, records: &Records) -> RetentionStatus {
-        let mut status = self.status.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut status = self.status.lock().clone();
         let policy = self.policy();
         (status.logs_ms, status.results_ms) = (policy.logs_ms, policy.results_ms);
         (status.history_ms, status.inputs_ms) = (policy.history_ms, policy.inputs_ms);

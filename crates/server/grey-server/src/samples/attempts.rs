@@ -1,11 +1,11 @@
 //! The series of running attempts, as their workers send them to the leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_api::UsageSample;
 use grey_core::{AttemptId, Series, State, TaskId, TenantId, WorkerSeries};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::auth::Scope;
 
@@ -47,7 +47,7 @@ pub fn shown(series: &Series) -> impl Iterator<Item = UsageSample> + '_ {
 impl RunningSeries {
     fn kept(&self) -> MutexGuard<'_, Kept> {
         // No code panics between two changes that belong together.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds the samples of attempts that their sender holds.

@@ -1,10 +1,10 @@
 //! The progress of jobs and the load of the cluster. Every server watches its own state, so a new leader has them, too.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use grey_api::{ClusterLoad, JobProgress, LoadPoint, ProgressPoint};
 use grey_core::{Counts, JobId, Presence, State};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The points of the load over 1 hour.
 const MAX_LOAD_POINTS: usize = 360;
@@ -72,7 +72,7 @@ pub struct OverTime(Mutex<Kept>);
 impl OverTime {
     fn kept(&self) -> MutexGuard<'_, Kept> {
         // No code panics between two changes that belong together.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The progress of a job that has these counts at a time: now, or at its end.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,6 +17,7 @@ use grey_node::node_client::Servers;
 use grey_node::random::random;
 use grey_node::spawn::spawn_blocking;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::key::SecretsKey;
@@ -80,7 +81,7 @@ impl Keyring {
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 
     /// The id of the key that the stored secrets have.

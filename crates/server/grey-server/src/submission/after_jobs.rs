@@ -6,7 +6,7 @@ use grey_api::{ErrorCode, Problem, Subject};
 use grey_core::{JobId, Submit, TenantId};
 
 use crate::auth;
-use crate::node::Node;
+use crate::node::StoredWork;
 use crate::problems::unreadable;
 
 /// How often a submission is tried if jobs that it waits for end at the same time.
@@ -22,7 +22,7 @@ pub(crate) fn has_just_ended(problem: &Problem) -> bool {
 
 /// Adds the results of ended jobs. Refuses jobs of other tenants in the same way as jobs that do not exist.
 pub(crate) async fn add_results(
-    node: &Node,
+    stored: &StoredWork,
     tenant: TenantId,
     submission: &mut Submit,
 ) -> Result<(), Problem> {
@@ -33,16 +33,16 @@ pub(crate) async fn add_results(
         let live = jobs.iter().filter_map(|job| Some((*job, state.jobs().get(job)?.info.tenant)));
         live.collect::<BTreeMap<JobId, TenantId>>()
     };
-    let live = node.control.read_with_history(read).await?;
+    let live = stored.live.control.read_with_history(read).await?;
     if live.len() < after.len() {
-        node.control.wait_for_missing_history().await?;
+        stored.live.control.wait_for_missing_history().await?;
     }
     for after in after {
         let owner = match live.get(&after.job) {
             Some(owner) => Some((*owner, None)),
             None => {
-                let record = node.records.job(after.job).map_err(|error| unreadable(&error))?;
-                let horizon_ms = node.records.horizons().history_ms;
+                let record = stored.records.job(after.job).map_err(|error| unreadable(&error))?;
+                let horizon_ms = stored.records.horizons().history_ms;
                 record.filter(|record| record.ended_at_ms > horizon_ms).map(|record| {
                     let succeeded = record.counts.completed == record.counts.total();
                     (record.info.tenant, Some(succeeded))

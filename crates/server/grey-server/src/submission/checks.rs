@@ -14,19 +14,19 @@ use grey_request::{placed, rejected};
 use super::local_worker::{Unplaceable, unplaceable_notes};
 use super::{claims, outputs, webhook};
 use crate::auth::Scope;
-use crate::node::Node;
+use crate::node::{LiveState, Node, StoredWork};
 use crate::problems::content_refused;
 use crate::retention::Class;
 
 /// Checks that workers of enough owners could run a task, besides the node and the owner in `except`.
 pub async fn must_have_workers(
-    node: &Node,
+    live: &LiveState,
     field: &str,
     (tenant, spec): (grey_core::TenantId, &TaskSpec),
     except: Option<(Digest, Option<String>)>,
     needed: usize,
 ) -> Result<(), Problem> {
-    if node.is_local {
+    if live.is_local {
         let detail = "a local cluster has a single worker, and a re-execution needs another one";
         return Err(Problem::new(ErrorCode::Conflict, detail)
             .field(field)
@@ -41,7 +41,7 @@ pub async fn must_have_workers(
         let parties = replica.state().checkers(tenant, &spec).map(grey_core::Worker::party);
         parties.filter(|party| Some(*party) != first).collect::<std::collections::BTreeSet<_>>().len()
     };
-    let found = node.control.read_linearizable(count).await?;
+    let found = live.control.read_linearizable(count).await?;
     if found >= needed {
         return Ok(());
     }
@@ -82,7 +82,7 @@ pub async fn validate_and_measure(
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     validate::submission(submission).map_err(|rejection| rejected(&placed(rejection, at)))?;
     for (number, group) in submission.groups.iter().enumerate() {
-        if let Some(capacity) = &node.capacity {
+        if let Some(capacity) = &node.workers.capacity {
             fits(at(number), &group.spec.resources, capacity)?;
         }
     }
@@ -90,7 +90,7 @@ pub async fn validate_and_measure(
     let notes = unplaceable_notes(node, specs.collect(), unplaceable).await?;
     // The state checks the timeouts of a rerun, and exempts re-executions.
     if again.is_none() {
-        super::placement::check(node, submission, at).await?;
+        super::placement::check(&node.live, submission, at).await?;
     }
     let (mut known, mut blobs) = (BTreeSet::new(), Vec::new());
     for (number, group) in submission.groups.iter().enumerate() {
@@ -108,10 +108,10 @@ pub async fn validate_and_measure(
         }
     }
     let check = |(field, blob): (String, BlobReference)| async move {
-        check_blob(node, scope, &field, &blob.digest, blob.size_bytes, again).await
+        check_blob(&node.stored, scope, &field, &blob.digest, blob.size_bytes, again).await
     };
     stream::iter(blobs).map(check).buffered(CONCURRENT_CHECKS).try_collect::<()>().await?;
-    let mut listed = check_item_lists(node, scope, submission, at, again).await?;
+    let mut listed = check_item_lists(&node.stored, scope, submission, at, again).await?;
     let mut others = Vec::new();
     if !listed.is_empty()
         && let Some(first) = submission.groups.first_mut()
@@ -128,7 +128,7 @@ pub async fn validate_and_measure(
 /// Checks the lists of items of a submission's arrays, and the indexes of its directories. Returns the blobs that
 /// only they name.
 async fn check_item_lists(
-    node: &Node,
+    stored: &StoredWork,
     scope: Scope,
     submission: &Submit,
     at: impl Fn(usize) -> usize,
@@ -154,10 +154,10 @@ async fn check_item_lists(
         }
     }
     for (field, list, used) in lists {
-        check_blob(node, scope, &field, &list.digest, list.size_bytes, again).await?;
-        node.blobs.ensure(&list.digest).await.map_err(content_refused)?;
-        let problem = match item_lists::check(&node.blobs.local, list, used).await {
-            Ok(files) => match first_unsent(node, scope, &files, again).await? {
+        check_blob(stored, scope, &field, &list.digest, list.size_bytes, again).await?;
+        stored.blobs.ensure(&list.digest).await.map_err(content_refused)?;
+        let problem = match item_lists::check(&stored.blobs.local, list, used).await {
+            Ok(files) => match first_unsent(stored, scope, &files, again).await? {
                 None => {
                     let new = files.iter().filter(|(_, file)| !listed.contains_key(&file.digest));
                     grey_node::memory::take(new.count() * item_lists::FILE_BYTES)?;
@@ -167,7 +167,7 @@ async fn check_item_lists(
                 Some((line, digest)) => {
                     let detail = format!("line {line} of the list names blob {digest}, which was not sent");
                     let expired =
-                        |job| node.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
+                        |job| stored.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
                     let unsent = Problem::new(ErrorCode::InvalidRequest, detail).reason(Reason::BlobNotSent);
                     again.map_or(unsent, expired)
                 }
@@ -195,30 +195,30 @@ async fn check_item_lists(
 /// The length of a blob that the sender may name. It stays until the submission is applied, and far longer. `guard` has
 /// checked that the sender may access a job that is run `again`, so its blobs need no claim until it is deleted.
 pub async fn usable(
-    node: &Node,
+    stored: &StoredWork,
     scope: Scope,
     digest: &Digest,
     again: Option<JobId>,
 ) -> Result<Option<u64>, Problem> {
-    if !node.claims.may_name(scope, digest) {
+    if !stored.claims.may_name(scope, digest) {
         let Some(job) = again else { return Ok(None) };
-        node.retention.must_not_be_deleted(job, "an input")?;
+        stored.retention.must_not_be_deleted(job, "an input")?;
     }
-    node.blobs.retain_or_fetch(digest, node.retention.promised_until()).await.map_err(content_refused)
+    stored.blobs.retain_or_fetch(digest, stored.retention.promised_until()).await.map_err(content_refused)
 }
 
 /// The line and the digest of the first file of a list that the sender cannot name.
 async fn first_unsent(
-    node: &Node,
+    stored: &StoredWork,
     scope: Scope,
     files: &[(u32, BlobReference)],
     again: Option<JobId>,
 ) -> Result<Option<(u32, Digest)>, Problem> {
     // The files, and their copies below.
     let _memory = grey_node::memory::hold(2 * files.len() * item_lists::FILE_BYTES)?;
-    claims::learn(node, scope, files.iter().map(|(_, file)| file.digest).collect()).await?;
+    claims::learn(stored, scope, files.iter().map(|(_, file)| file.digest).collect()).await?;
     let unsent = |(line, file): (u32, BlobReference)| async move {
-        let found = usable(node, scope, &file.digest, again).await?;
+        let found = usable(stored, scope, &file.digest, again).await?;
         Ok((found != Some(file.size_bytes)).then_some((line, file.digest)))
     };
     let checked = stream::iter(files.to_vec()).map(unsent).buffered(CONCURRENT_CHECKS);
@@ -250,23 +250,23 @@ fn fits(number: usize, needs: &Resources, capacity: &Resources) -> Result<(), Pr
 /// Refuses a submission that refers to a missing blob, or to one of another size. `again` is the job that is run again,
 /// if any: its blobs were present.
 pub(crate) async fn check_blob(
-    node: &Node,
+    stored: &StoredWork,
     scope: Scope,
     field: &str,
     digest: &Digest,
     size_bytes: u64,
     again: Option<JobId>,
 ) -> Result<(), Problem> {
-    claims::learn(node, scope, vec![*digest]).await?;
-    let mut found = usable(node, scope, digest, again).await?;
-    if found.is_none() && again.is_none() && outputs::provide(node, scope, digest).await? {
-        found = usable(node, scope, digest, again).await?;
+    claims::learn(stored, scope, vec![*digest]).await?;
+    let mut found = usable(stored, scope, digest, again).await?;
+    if found.is_none() && again.is_none() && outputs::provide(stored, scope, digest).await? {
+        found = usable(stored, scope, digest, again).await?;
     }
     if found == Some(size_bytes) {
         return Ok(());
     }
     if let (Some(job), None) = (again, found) {
-        let problem = node.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
+        let problem = stored.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
         let detail = format!("{}, and environments until they are pruned", problem.detail);
         let is_layer = field.contains("environment_layers");
         return Err(if is_layer {

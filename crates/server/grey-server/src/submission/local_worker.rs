@@ -43,14 +43,14 @@ async fn check(
     spec: &TaskSpec,
     unplaceable: Unplaceable,
 ) -> Result<Option<String>, Problem> {
-    let Some(local) = &node.local_worker else { return Ok(None) };
+    let Some(local) = &node.workers.local_worker else { return Ok(None) };
     if local.get().is_some_and(|worker| can_run(worker, spec) && spec.partition().is_none()) {
         return Ok(None);
     }
     // The state has the last word, because mounts and partitions appear and vanish.
     let copy = spec.clone();
     let Some((reason, hint)) =
-        node.control.read_local(move |replica| obstacle(replica.state(), &copy)).await?
+        node.live.control.read_local(move |replica| obstacle(replica.state(), &copy)).await?
     else {
         return Ok(None);
     };

@@ -26,7 +26,7 @@ pub use local_worker::{Unplaceable, unplaceable_notes};
 use source_tasks::{check_outputs_retained, check_source_tasks, earlier, name_tasks_of_earlier_jobs};
 
 use crate::auth::{Scope, Submitter};
-use crate::node::Node;
+use crate::node::{LiveState, Monitoring, Node};
 use crate::secrets::variable_set;
 
 /// The time without a waiting client after which a job with these labels is cancelled.
@@ -46,8 +46,8 @@ pub fn inherited_labels(labels: &[(String, String)]) -> impl Iterator<Item = (St
 }
 
 /// Exports the span of a new job. `headers` are those of the request that submitted it.
-pub fn trace_job(node: &Node, headers: Option<&HeaderMap>, created: &JobCreated) {
-    if let (Some(traces), false, Ok(job)) = (&node.traces, created.duplicate, created.job.parse()) {
+pub fn trace_job(monitoring: &Monitoring, headers: Option<&HeaderMap>, created: &JobCreated) {
+    if let (Some(traces), false, Ok(job)) = (&monitoring.traces, created.duplicate, created.job.parse()) {
         traces.submitted(job, created.tasks, headers);
     }
 }
@@ -69,7 +69,7 @@ pub async fn submit(
     let mut tries = 0;
     loop {
         tries += 1;
-        after_jobs::add_results(node, submitter.id, &mut submission).await?;
+        after_jobs::add_results(&node.stored, submitter.id, &mut submission).await?;
         match propose(node, submitter.scope, submission.clone(), &positions, None, unplaceable).await {
             Err(problem) if after_jobs::has_just_ended(&problem) && tries < after_jobs::MAX_TRIES => {}
             other => return other,
@@ -94,7 +94,7 @@ pub async fn prepared(
             .hint("send several submissions, or one task with a `count`"));
     }
     let of_jobs = name_tasks_of_earlier_jobs(node, submitter.id, &mut groups).await?;
-    placement::complete(node, submitter, &mut groups).await?;
+    placement::complete(&node.live, submitter, &mut groups).await?;
     let positions = grey_request::positions(&groups);
     let settings = TenantSettings {
         tenant: &submitter.tenant,
@@ -103,16 +103,17 @@ pub async fn prepared(
     };
     let sets: Vec<_> = groups.iter().map(|group| variable_set::encode(&group.request.secret_env)).collect();
     let mut submission = submission(submitter.id, &settings, key, fields, groups, wall_ms())?;
-    variable_set::seal(&node.keyring, node.signing.cluster, &sets, &mut submission).await?;
+    variable_set::seal(&node.keys.keyring, node.keys.signing.cluster, &sets, &mut submission).await?;
     client_timeout_ms(&submission.labels)?;
     submission.submitter = submitter.name.clone();
     run_as::stamp(submitter, &mut submission);
-    check_source_tasks(node, submitter.scope, &submission, &of_jobs).await?;
+    check_source_tasks(&node.stored, submitter.scope, &submission, &of_jobs).await?;
     for (number, group) in submission.groups.iter().enumerate() {
         if let Some(reexecutions) = group.spec.options.reexecutions {
             let field = format!("tasks[{}].verify", positions.get(number).copied().unwrap_or(number));
             let needed = usize::from(reexecutions) + 1;
-            checks::must_have_workers(node, &field, (submission.tenant, &group.spec), None, needed).await?;
+            checks::must_have_workers(&node.live, &field, (submission.tenant, &group.spec), None, needed)
+                .await?;
         }
     }
     Ok((submission, positions))
@@ -146,7 +147,10 @@ pub(crate) async fn propose_as(
         Ok(validated) => validated,
         // The content of a submission that was accepted before may be gone.
         Err(problem) => {
-            return repeated(node, &submission).await?.map(|created| (created, Level::Normal)).ok_or(problem);
+            return repeated(&node.live, &submission)
+                .await?
+                .map(|created| (created, Level::Normal))
+                .ok_or(problem);
         }
     };
     let (tenant, named) = (submission.tenant, submission.inputs().blobs().collect());
@@ -154,22 +158,22 @@ pub(crate) async fn propose_as(
     // The lock keeps the collector from removing these output files until the new job refers to them.
     let naming = match earlier.is_empty() {
         true => None,
-        false => Some(node.retention.pause_collector().await),
+        false => Some(node.stored.retention.pause_collector().await),
     };
-    check_outputs_retained(node, earlier).await?;
-    node.must_have_room()?;
+    check_outputs_retained(&node.stored, earlier).await?;
+    node.stored.must_have_room()?;
     let at = |group: usize| positions.get(group).copied().unwrap_or(group);
     let spare_ids = submission.flow.spare_ids();
     let has_gate = spare_ids > 0 || submission.groups.iter().any(|group| group.spec.options.cache.is_some());
-    let (answer, level) = node.control.propose_at_level(command(submission)).await?;
+    let (answer, level) = node.live.control.propose_at_level(command(submission)).await?;
     drop(naming);
     if has_gate {
-        node.new_gates.notify_one();
+        node.cache.new_gates.notify_one();
     }
     match answer.map_err(|rejection| rejected(&placed(rejection, at)))? {
         Answer::Submitted { job, tasks, duplicate } => {
             if !duplicate {
-                claims::move_to_job(node, (tenant, job, tasks.first), named, unnamed).await;
+                claims::move_to_job(&node.stored, (tenant, job, tasks.first), named, unnamed).await;
             }
             Ok((JobCreated { notes, ..job_created(job, (tasks, spare_ids), duplicate) }, level))
         }
@@ -188,9 +192,9 @@ fn job_created(job: JobId, (ids, spare_ids): (TaskRange, u32), duplicate: bool) 
 }
 
 /// The job that the same submission has created with its idempotency key.
-async fn repeated(node: &Node, submission: &Submit) -> Result<Option<JobCreated>, Problem> {
+async fn repeated(live: &LiveState, submission: &Submit) -> Result<Option<JobCreated>, Problem> {
     let (tenant, Some(key)) = (submission.tenant, submission.key.clone()) else { return Ok(None) };
     let found =
-        node.control.read_linearizable(move |replica: &Replica| replica.state().job_of_key(tenant, &key));
+        live.control.read_linearizable(move |replica: &Replica| replica.state().job_of_key(tenant, &key));
     Ok(found.await?.map(|(job, tasks)| job_created(job, (tasks, submission.flow.spare_ids()), true)))
 }

@@ -6,31 +6,31 @@ use grey_core::{Canceller, ScheduleDefinition, TaskId, TaskSpec, TenantId};
 use super::run_as::must_be;
 use crate::auth::Principal;
 use crate::auth::person::Caller;
-use crate::node::Node;
+use crate::node::{LiveState, Node};
 use crate::views;
 
 /// The endpoints of a job or a task that need the right to change work, but only make a job of the caller's own.
 const MAKE_OWN_JOB: [&str; 2] = ["/v1/jobs/{id}/rerun", "/v1/tasks/{id}/verify"];
 
 /// The name under which tasks record that this principal has cancelled them.
-pub fn canceller(node: &Node, principal: &Principal) -> Canceller {
-    let user = principal.token().and_then(|token| node.membership().run_as_of(&token));
+pub fn canceller(live: &LiveState, principal: &Principal) -> Canceller {
+    let user = principal.token().and_then(|token| live.membership().run_as_of(&token));
     Canceller { name: principal.recorded_name(), uid: user.map(|user| user.uid) }
 }
 
 /// Whether a principal may change only its own work in a tenant.
-pub fn is_limited_to_own(node: &Node, principal: &Principal, tenant: TenantId) -> bool {
+pub fn is_limited_to_own(live: &LiveState, principal: &Principal, tenant: TenantId) -> bool {
     // The administrator of one tenant is only a submitter in others.
     match principal.clone().acting_for(Some(tenant)) {
         Principal::Owner | Principal::Bearer { role: Role::TenantAdmin | Role::Operator, .. } => false,
-        Principal::Nobody | Principal::Bearer { .. } => node.membership().enforces_ownership(tenant),
+        Principal::Nobody | Principal::Bearer { .. } => live.membership().enforces_ownership(tenant),
     }
 }
 
 /// Whether a job is that of a principal.
-pub fn owns_job(node: &Node, principal: &Principal, job: &JobStatus) -> bool {
+pub fn owns_job(live: &LiveState, principal: &Principal, job: &JobStatus) -> bool {
     let owner = job.person.as_ref().and_then(|person| person.parse().ok());
-    owner.is_some_and(|owner| Caller::of(&node.membership(), principal).owners.contains(&owner))
+    owner.is_some_and(|owner| Caller::of(&live.membership(), principal).owners.contains(&owner))
 }
 
 /// The refusal to change `what`, which belongs to the token or the Unix user with the name `owner`.
@@ -57,16 +57,16 @@ pub async fn may_change(
     let is_change = endpoint.needs == Right::ChangeWork
         && endpoint.method != "get"
         && !MAKE_OWN_JOB.contains(&endpoint.path);
-    if !is_change || !is_limited_to_own(node, principal, tenant) {
+    if !is_change || !is_limited_to_own(&node.live, principal, tenant) {
         return Ok(());
     }
     let job = match endpoint.subject() {
         Subject::Job => grey_request::value("id", id)?,
-        Subject::Task => views::facts(node, grey_request::value("id", id)?).await?.job,
+        Subject::Task => views::facts(&node.stored, grey_request::value("id", id)?).await?.job,
         Subject::Nothing => return Ok(()),
     };
-    let status = views::job(node, job).await?;
-    if owns_job(node, principal, &status) {
+    let status = views::job(&node.stored, job).await?;
+    if owns_job(&node.live, principal, &status) {
         return Ok(());
     }
     let owner = status.user.map_or(status.submitter, |user| user.name);
@@ -75,16 +75,16 @@ pub async fn may_change(
 
 /// Refuses a change of a colleague's schedule.
 pub fn may_change_schedule(
-    node: &Node,
+    live: &LiveState,
     principal: &Principal,
     tenant: TenantId,
     schedule: &ScheduleDefinition,
 ) -> Result<(), Problem> {
-    if !is_limited_to_own(node, principal, tenant) {
+    if !is_limited_to_own(live, principal, tenant) {
         return Ok(());
     }
     let first = schedule.submission().and_then(|job| job.groups.into_iter().next());
-    let caller = Caller::of(&node.membership(), principal);
+    let caller = Caller::of(&live.membership(), principal);
     if first.as_ref().is_some_and(|first| caller.owns(&schedule.changed_by, &first.spec)) {
         return Ok(());
     }

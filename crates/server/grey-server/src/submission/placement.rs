@@ -7,7 +7,7 @@ use grey_core::{State, Submit, TenantId, Worker};
 use grey_request::{TaskGroup, named_partition, rejected};
 
 use crate::auth::Submitter;
-use crate::node::Node;
+use crate::node::LiveState;
 use crate::views::placement::some_of;
 
 fn workers_of(state: &State, tenant: TenantId) -> impl Iterator<Item = &Worker> {
@@ -31,11 +31,11 @@ fn must_know(kind: &str, named: BTreeMap<String, String>, known: &BTreeSet<&str>
 /// Gives tasks the default partition and the default timeout of their partition, and refuses an unknown one. The label
 /// `partition` may name any, as other labels do.
 pub(super) async fn complete(
-    node: &Node,
+    live: &LiveState,
     submitter: &Submitter,
     groups: &mut [TaskGroup],
 ) -> Result<(), Problem> {
-    let (membership, mut undefined) = (node.membership(), BTreeMap::new());
+    let (membership, mut undefined) = (live.membership(), BTreeMap::new());
     for TaskGroup { request, position, .. } in groups {
         let named = request.constraints.as_ref().and_then(named_partition);
         if let Some(partition) = membership.partitions.iter().find(|one| one.is_meant_by(named)) {
@@ -49,7 +49,7 @@ pub(super) async fn complete(
         return Ok(());
     }
     let tenant = submitter.id;
-    let check = node.control.read_linearizable(move |replica| {
+    let check = live.control.read_linearizable(move |replica| {
         let state = replica.state();
         let defined = state.partitions().map(|partition| partition.name.as_str());
         must_know(
@@ -63,11 +63,11 @@ pub(super) async fn complete(
 
 /// Refuses unknown workers. It also checks timeouts, because the state sees those of a schedule only at its runs.
 pub(super) async fn check(
-    node: &Node,
+    live: &LiveState,
     submission: &Submit,
     at: impl Fn(usize) -> usize,
 ) -> Result<(), Problem> {
-    let (membership, mut named) = (node.membership(), BTreeMap::new());
+    let (membership, mut named) = (live.membership(), BTreeMap::new());
     for (number, group) in submission.groups.iter().enumerate() {
         let spec = &group.spec;
         if let Some(partition) = membership.partitions.iter().find(|one| one.is_meant_by(spec.partition())) {
@@ -89,7 +89,7 @@ pub(super) async fn check(
         return Ok(());
     }
     let tenant = submission.tenant;
-    let check = node.control.read_linearizable(move |replica| {
+    let check = live.control.read_linearizable(move |replica| {
         must_know("worker", named, &workers_of(replica.state(), tenant).map(|worker| &*worker.name).collect())
     });
     check.await?

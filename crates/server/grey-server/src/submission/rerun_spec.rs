@@ -3,13 +3,13 @@
 use grey_api::{ErrorCode, Problem};
 use grey_core::{Flow, Items, JobSettings, TaskSpec};
 
-use crate::node::Node;
+use crate::node::StoredWork;
 use crate::retention::Class;
 use crate::views;
 
 /// The spec of a single task. It keeps the index and the item that the task had in its array.
 pub async fn for_single_rerun(
-    node: &Node,
+    stored: &StoredWork,
     facts: &views::TaskFacts,
     flow: Option<&Flow>,
 ) -> Result<TaskSpec, Problem> {
@@ -33,15 +33,15 @@ pub async fn for_single_rerun(
             set(grey_variables::ITEM, first.saturating_add(index.into()).to_string());
         }
         Some(Items::Listed(list) | Items::Outputs(Some(list))) => {
-            drop(node.blobs.ensure(&list.digest).await);
-            let item = node.items.item(&node.blobs.local, list, index).await;
+            drop(stored.blobs.ensure(&list.digest).await);
+            let item = stored.items.item(&stored.blobs.local, list, index).await;
             let item = match item {
                 Ok(item) => item.for_task(&facts.spec),
                 Err(_)
-                    if node.blobs.local.size_bytes(&list.digest).await.is_ok_and(|size| size.is_none()) =>
+                    if stored.blobs.local.size_bytes(&list.digest).await.is_ok_and(|size| size.is_none()) =>
                 {
                     let what = format!("the list of items of task {}", facts.task);
-                    return Err(node.retention.not_retained(what, Class::Inputs));
+                    return Err(stored.retention.not_retained(what, Class::Inputs));
                 }
                 Err(error) => return Err(Problem::new(ErrorCode::Internal, error.to_string())),
             };

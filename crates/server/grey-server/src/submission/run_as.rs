@@ -6,11 +6,11 @@ use grey_core::{RunAs, RunFields, SAFETY_LEVEL, Submit};
 use grey_proof::DigestBuilder;
 
 use crate::auth::{Principal, Submitter};
-use crate::node::Node;
+use crate::node::LiveState;
 
 /// The Unix user of a request's sender.
-pub fn of(node: &Node, principal: &Principal) -> Option<RunAs> {
-    node.membership().run_as_of(&principal.token()?)
+pub fn of(live: &LiveState, principal: &Principal) -> Option<RunAs> {
+    live.membership().run_as_of(&principal.token()?)
 }
 
 /// Makes a submission that of its sender. No request can name a user.
@@ -93,11 +93,11 @@ pub fn must_be(
 
 /// Like [`must_be`], but accepts operators. They need to move and check everybody's work.
 pub fn must_be_or_operate(
-    node: &Node,
+    live: &LiveState,
     principal: &Principal,
     user: Option<&RunAs>,
     what: &str,
     action: &str,
 ) -> Result<(), Problem> {
-    must_be(of(node, principal).as_ref(), user.filter(|_| !principal.may(Right::ChangeTenants)), what, action)
+    must_be(of(live, principal).as_ref(), user.filter(|_| !principal.may(Right::ChangeTenants)), what, action)
 }

@@ -9,7 +9,7 @@ use grey_request::{TaskGroup, earlier_job};
 use super::flow::without;
 use crate::auth::Scope;
 use crate::history::reports::{LastReport, Results};
-use crate::node::Node;
+use crate::node::{Node, StoredWork};
 use crate::problems::unreadable;
 use crate::retention::Class;
 use crate::{task_ranges, views};
@@ -20,7 +20,7 @@ const EARLIER_TASKS: usize = 1_000;
 /// Refuses tasks of earlier jobs whose output files cannot be inputs: foreign, unfinished and failed ones. The
 /// ascending ranges in `checked` are known to be none of these.
 pub(super) async fn check_source_tasks(
-    node: &Node,
+    stored: &StoredWork,
     scope: Scope,
     submission: &Submit,
     checked: &[TaskRange],
@@ -37,13 +37,13 @@ pub(super) async fn check_source_tasks(
     }
     let tasks: Vec<TaskId> = tasks.into_iter().collect();
     let (ended, mut reports) =
-        (views::facts_of_ended(node, &tasks, tasks.len(), scope.into()).await?, LastReport::default());
+        (views::facts_of_ended(stored, &tasks, tasks.len(), scope.into()).await?, LastReport::default());
     if let Some(task) = tasks.iter().find(|task| ended.iter().all(|facts| facts.task != **task)) {
         let problem = Problem::new(ErrorCode::NotEnded, format!("task {task} has not ended"));
         return Err(problem.field("inputs_from").hint(format!("`grey task wait {task}` waits for it")));
     }
     for facts in &ended {
-        let state = views::task_status(node, facts, &mut reports)?.state;
+        let state = views::task_status(stored, facts, &mut reports)?.state;
         if state != "completed" {
             let detail = format!("task {} is {state}, so its output files are incomplete", facts.task);
             return Err(Problem::new(ErrorCode::Conflict, detail).field("inputs_from"));
@@ -63,25 +63,28 @@ pub(super) fn earlier(submission: &Submit) -> Vec<TaskRange> {
 
 /// Refuses earlier tasks whose output files may have been removed. The ranges ascend, so each job is read once: its
 /// record can have megabytes.
-pub(super) async fn check_outputs_retained(node: &Node, ranges: Vec<TaskRange>) -> Result<(), Problem> {
+pub(super) async fn check_outputs_retained(
+    stored: &StoredWork,
+    ranges: Vec<TaskRange>,
+) -> Result<(), Problem> {
     let (mut job_end, mut ended_at_ms) = (TaskId(0), None);
     for range in ranges {
         let mut first = range.first;
         while first < range.end() {
             let expired =
-                || node.retention.not_retained(format!("the output of task {first}"), Class::Results);
+                || stored.retention.not_retained(format!("the output of task {first}"), Class::Results);
             if first >= job_end {
-                (job_end, ended_at_ms) = job_of(node, first).await?.ok_or_else(expired)?;
+                (job_end, ended_at_ms) = job_of(stored, first).await?.ok_or_else(expired)?;
             }
             let end = job_end.min(range.end());
             let tasks =
                 TaskRange { first, count: u32::try_from(end.0.saturating_sub(first.0)).unwrap_or(u32::MAX) };
             let are_kept = |are_small| {
                 ended_at_ms.is_none_or(|ended_at_ms| {
-                    node.retention.may_be_named(&node.records, ended_at_ms, are_small)
+                    stored.retention.may_be_named(&stored.records, ended_at_ms, are_small)
                 })
             };
-            if !(are_kept(false) || (are_kept(true) && have_small_files(node, tasks).await?)) {
+            if !(are_kept(false) || (are_kept(true) && have_small_files(stored, tasks).await?)) {
                 return Err(expired());
             }
             first = end;
@@ -91,23 +94,23 @@ pub(super) async fn check_outputs_retained(node: &Node, ranges: Vec<TaskRange>) 
 }
 
 /// The task that follows the job of a task, and the time of the job's end, unless it is live.
-async fn job_of(node: &Node, task: TaskId) -> Result<Option<(TaskId, Option<u64>)>, Problem> {
+async fn job_of(stored: &StoredWork, task: TaskId) -> Result<Option<(TaskId, Option<u64>)>, Problem> {
     let live =
         move |state: &grey_core::State| Some(state.jobs().get(&state.group_of(task)?.1.job)?.info.tasks);
-    if let Some(tasks) = node.control.find_live(live).await? {
+    if let Some(tasks) = stored.live.control.find_live(live).await? {
         return Ok(Some((tasks.end(), None)));
     }
-    let found = node.records.job_of(task).map_err(|error| unreadable(&error))?;
+    let found = stored.records.job_of(task).map_err(|error| unreadable(&error))?;
     Ok(found.map(|(_, record)| (record.info.tasks.end(), Some(record.ended_at_ms))))
 }
 
 /// Whether the records of ended tasks contain all their output files. More than [`EARLIER_TASKS`] are not read.
-async fn have_small_files(node: &Node, tasks: TaskRange) -> Result<bool, Problem> {
+async fn have_small_files(stored: &StoredWork, tasks: TaskRange) -> Result<bool, Problem> {
     if tasks.count as usize > EARLIER_TASKS {
         return Ok(false);
     }
     for task in tasks.tasks() {
-        let (_, attempt) = views::ended_attempt(node, task, None).await?;
+        let (_, attempt) = views::ended_attempt(stored, task, None).await?;
         let mut files = attempt.run().into_iter().flat_map(|(run, _)| &run.finished.result.files);
         if files.any(|file| !matches!(file.content, Content::Inline(_))) {
             return Ok(false);
@@ -158,15 +161,15 @@ async fn succeeded_tasks(
     job: JobId,
     name: Option<&str>,
 ) -> Result<Vec<TaskRange>, Problem> {
-    if views::tenant_of_job(node, job).await? != Some(tenant) {
+    if views::tenant_of_job(&node.stored, job).await? != Some(tenant) {
         return Err(views::no_such("job", job));
     }
-    let status = views::job(node, job).await?;
+    let status = views::job(&node.stored, job).await?;
     if !status.ended {
         let problem = Problem::new(ErrorCode::NotEnded, format!("job {job} has not ended"));
         return Err(problem.hint(format!("`grey job wait {job}` waits for it")));
     }
-    let (_, groups) = views::groups(node, job).await?;
+    let (_, groups) = views::groups(&node.stored, job).await?;
     let named = groups.iter().filter(|(_, spec)| name.is_none_or(|name| spec.name == name));
     let mut reruns = named.clone().filter_map(|(_, spec)| spec.options.partial_rerun);
     let whole_job = reruns.find(|rerun| rerun.lacks_tasks || name.is_none()).map(|rerun| rerun.of);
@@ -195,7 +198,7 @@ async fn succeeded_tasks(
     if status.counts.completed == u64::from(status.tasks) {
         return Ok(ranges);
     }
-    let record = node.records.flow(job).map_err(|error| unreadable(&error))?;
+    let record = node.stored.records.flow(job).map_err(|error| unreadable(&error))?;
     for (stage, broken) in record.iter().flat_map(|record| record.flow.stages.iter().zip(&record.broken)) {
         if matches!(broken, Some(Broken::Partial(_)))
             && ranges.iter().any(|range| range.contains(stage.tasks.first))
@@ -207,7 +210,7 @@ async fn succeeded_tasks(
                 .hint(format!("`grey job rerun {job}` completes them")));
         }
     }
-    let mut results = Results::new(node.records.clone());
+    let mut results = Results::new(node.stored.records.clone());
     let check = grey_node::memory::read_history(move || {
         for task in ranges.iter().flat_map(|range| range.tasks()) {
             if results.success(task)?.is_none() {

@@ -40,7 +40,7 @@ pub struct UploadTurn<'a> {
 
 impl<'a> UploadTurn<'a> {
     async fn take(node: &'a Node, tenant: TenantId, id: Digest, digest: Option<Digest>) -> UploadTurn<'a> {
-        let guard = node.claims.lock(tenant, Some(id)).write_owned().await;
+        let guard = node.stored.claims.lock(tenant, Some(id)).write_owned().await;
         UploadTurn { node, tenant, id, digest, _guard: guard }
     }
 
@@ -59,7 +59,8 @@ impl<'a> UploadTurn<'a> {
 
     pub async fn is_reserved(&self) -> Result<bool, Problem> {
         let &UploadTurn { node, tenant, id, .. } = self;
-        node.control
+        node.live
+            .control
             .read_local(move |replica: &Replica| replica.state().upload_reservation(tenant, id).is_some())
             .await
     }
@@ -71,7 +72,7 @@ impl<'a> UploadTurn<'a> {
         let reservation = Some(UploadReservation { size_bytes, digest, used_ms, signed_ms });
         loop {
             let command = Command::ReserveUpload(ReserveUpload { tenant, id, reservation });
-            let (Err(rejection), _) = node.control.propose_at_level(command).await? else { break };
+            let (Err(rejection), _) = node.live.control.propose_at_level(command).await? else { break };
             self.make_room(&rejection).await?;
         }
         Ok(())
@@ -81,10 +82,12 @@ impl<'a> UploadTurn<'a> {
     pub async fn finish(&self, blob: BlobReference, stream: Option<&UploadTurn<'_>>) -> Result<(), Problem> {
         let reservations = [Some(self.id), stream.map(|stream| stream.id)].into_iter().flatten().collect();
         let origin = BlobOrigin::Upload { reservations };
-        while let Err(rejection) = claims::record(self.node, self.tenant, vec![blob], origin.clone()).await? {
+        while let Err(rejection) =
+            claims::record(&self.node.stored, self.tenant, vec![blob], origin.clone()).await?
+        {
             self.make_room(&rejection).await?;
         }
-        self.node.blobs.local.abandon_upload(&(self.tenant.0.into(), blob.digest));
+        self.node.stored.blobs.local.abandon_upload(&(self.tenant.0.into(), blob.digest));
         Ok(())
     }
 
@@ -92,7 +95,7 @@ impl<'a> UploadTurn<'a> {
     async fn make_room(&self, rejection: &Rejection) -> Result<(), Problem> {
         match end_idle(self.node, self.tenant, MAX_UPLOAD_PAUSE).await {
             Ok(true) => Ok(()),
-            _ => Err(refusal(&self.node.tenant_name(self.tenant), rejection)),
+            _ => Err(refusal(&self.node.live.tenant_name(self.tenant), rejection)),
         }
     }
 
@@ -100,16 +103,17 @@ impl<'a> UploadTurn<'a> {
     pub async fn end(&self, pause: Duration) -> Result<bool, Problem> {
         let &UploadTurn { node, tenant, id, .. } = self;
         let read = node
+            .live
             .control
             .read_linearizable(move |replica: &Replica| replica.state().upload_reservation(tenant, id));
         let Some(row) = read.await?.filter(|row| is_idle(row, pause)) else { return Ok(false) };
         if let Some(digest) = row.digest {
-            node.blobs.local.abandon_upload(&(tenant.0.into(), digest));
+            node.stored.blobs.local.abandon_upload(&(tenant.0.into(), digest));
             let blob = BlobReference { digest, size_bytes: row.size_bytes };
-            node.blobs.abandon_parts(blob, Sender::Tenant(tenant)).await.map_err(content_refused)?;
+            node.stored.blobs.abandon_parts(blob, Sender::Tenant(tenant)).await.map_err(content_refused)?;
         }
         let command = Command::ReserveUpload(ReserveUpload { tenant, id, reservation: None });
-        node.control.propose(command).await.map(|_| true)
+        node.live.control.propose(command).await.map(|_| true)
     }
 }
 
@@ -121,7 +125,7 @@ pub async fn charge_batch(
 ) -> Result<(), Problem> {
     let (turn, blobs) = (UploadTurn::of_stream(node, tenant).await?, Vec::from_iter(blobs));
     let origin = BlobOrigin::Upload { reservations: Vec::new() };
-    while let Err(rejection) = claims::record(node, tenant, blobs.clone(), origin.clone()).await? {
+    while let Err(rejection) = claims::record(&node.stored, tenant, blobs.clone(), origin.clone()).await? {
         turn.make_room(&rejection).await?;
     }
     Ok(())
@@ -140,8 +144,8 @@ pub(crate) async fn end_idle(node: &Node, tenant: TenantId, pause: Duration) -> 
         replica.state().upload_reservations(tenant).filter(|(_, row)| is_idle(row, pause)).collect::<Vec<_>>()
     };
     let mut has_ended = false;
-    for (id, row) in node.control.read_local(read).await? {
-        if let Ok(guard) = node.claims.lock(tenant, Some(id)).try_write_owned() {
+    for (id, row) in node.live.control.read_local(read).await? {
+        if let Ok(guard) = node.stored.claims.lock(tenant, Some(id)).try_write_owned() {
             has_ended |=
                 UploadTurn { node, tenant, id, digest: row.digest, _guard: guard }.end(pause).await?;
         }
@@ -152,15 +156,16 @@ pub(crate) async fn end_idle(node: &Node, tenant: TenantId, pause: Duration) -> 
 /// Deletes the uploads of a tenant that no job names. Returns their size, and that of those that have to stay.
 pub async fn prune(node: &Node, tenant: TenantId) -> Result<(u64, u64), Problem> {
     let unused = move |replica: &Replica| replica.state().unused_upload_bytes(tenant);
-    let before = node.control.read_linearizable(unused).await?;
+    let before = node.live.control.read_linearizable(unused).await?;
     end_idle(node, tenant, Duration::ZERO).await?;
-    let (_deleting, times) = claims::deleting(node, tenant).await;
-    node.claims.expire_rows(tenant);
-    let mut pooled = node.claims.take(tenant, |claim| claim.basis != Basis::Row && claim.payer.is_none());
+    let (_deleting, times) = claims::deleting(&node.stored, tenant).await;
+    node.stored.claims.expire_rows(tenant);
+    let mut pooled =
+        node.stored.claims.take(tenant, |claim| claim.basis != Basis::Row && claim.payer.is_none());
     pooled.sort_unstable_by_key(|(_, claim)| core::cmp::Reverse(claim.size_bytes));
     let pooled = pooled.into_iter().take(MAX_PRUNED_OF_POOL).map(|(digest, _)| digest).collect();
-    node.control.propose(Command::PruneUploads(PruneUploads { tenant, times, pooled })).await?;
-    let kept = node.control.read_local(unused).await?;
+    node.live.control.propose(Command::PruneUploads(PruneUploads { tenant, times, pooled })).await?;
+    let kept = node.live.control.read_local(unused).await?;
     Ok((before.saturating_sub(kept), kept))
 }
 

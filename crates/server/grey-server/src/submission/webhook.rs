@@ -41,7 +41,7 @@ pub(crate) async fn signing_key(
     name: &str,
 ) -> Result<Option<SigningKey>, Unsigned> {
     let wanted = name.to_owned();
-    let read = node.control.read_local(move |replica| replica.state().secret(tenant, &wanted).cloned());
+    let read = node.live.control.read_local(move |replica| replica.state().secret(tenant, &wanted).cloned());
     let secret = read.await.map_err(|problem| Unsigned::Missing(problem.detail))?;
     if secret.is_none() && name == JobWebhook::DEFAULT_SECRET {
         return Ok(None);
@@ -51,9 +51,9 @@ pub(crate) async fn signing_key(
             "the secret `{name}` was removed; `grey secret set {name}` creates it again"
         ))
     })?;
-    let key = node.keyring.key(&secret.key);
+    let key = node.keys.keyring.key(&secret.key);
     let key = key.ok_or_else(|| Unsigned::Missing("no server has the key of the secrets".to_owned()))?;
-    let place = SecretPlace { cluster: node.signing.cluster, tenant, name, version: secret.version };
+    let place = SecretPlace { cluster: node.keys.signing.cluster, tenant, name, version: secret.version };
     let value = key.open(&place, &secret).map(Zeroizing::new);
     let value = value.ok_or_else(|| Unsigned::Wrong(format!("the stored value of `{name}` is damaged")))?;
     SigningKey::of_secret(&value).map(Some).ok_or_else(|| {

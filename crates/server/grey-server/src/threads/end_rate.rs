@@ -1,10 +1,10 @@
 //! The rate at which attempts ended in the last 60 s, and the running times of attempts, for estimates of waits.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Instant;
 
 use grey_core::{AttemptId, Epoch, TaskId};
+use parking_lot::Mutex;
 
 /// The most attempts whose start is stored. Workers do not report the start of very short attempts.
 const STARTS_KEPT: usize = 65_536;
@@ -51,7 +51,7 @@ impl EndRate {
 
     /// Records the start of attempts.
     pub(crate) fn started(&self, attempts: &[AttemptId]) {
-        let Ok(mut starts) = self.starts.lock() else { return };
+        let mut starts = self.starts.lock();
         let now = Instant::now();
         for attempt in attempts {
             starts.entry(*attempt).or_insert(now);
@@ -64,7 +64,7 @@ impl EndRate {
 
     /// Removes the starts of a task's attempts.
     pub fn ended(&self, task: TaskId) {
-        let Ok(mut starts) = self.starts.lock() else { return };
+        let mut starts = self.starts.lock();
         while let Some(attempt) = starts.range(AttemptId { task, epoch: Epoch(0) }..).next() {
             let attempt = *attempt.0;
             if attempt.task != task {
@@ -76,7 +76,7 @@ impl EndRate {
 
     /// The running times of attempts so far, in milliseconds.
     pub(crate) fn running_times_ms(&self, attempts: &[AttemptId]) -> Vec<u64> {
-        let Ok(starts) = self.starts.lock() else { return Vec::new() };
+        let starts = self.starts.lock();
         // An attempt whose start is not reported yet has just begun.
         let run_ms = |at: &Instant| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
         attempts.iter().map(|attempt| starts.get(attempt).map_or(0, run_ms)).collect()
@@ -88,7 +88,7 @@ impl EndRate {
     }
 
     fn count_at(&self, now_s: u64, ended: u64) {
-        let Ok(mut buckets) = self.buckets.lock() else { return };
+        let mut buckets = self.buckets.lock();
         buckets.advance(now_s);
         if let Some(bucket) = buckets.ended.get_mut((now_s % WINDOW_S as u64) as usize) {
             *bucket += ended;
@@ -101,7 +101,7 @@ impl EndRate {
     }
 
     fn ended_at(&self, now_s: u64) -> u64 {
-        let Ok(mut buckets) = self.buckets.lock() else { return 0 };
+        let mut buckets = self.buckets.lock();
         buckets.advance(now_s);
         buckets.ended.iter().sum()
     }
@@ -114,7 +114,7 @@ impl EndRate {
 
     fn time_at(&self, now_s: u64, attempts: u64, period_s: u64) -> Option<u64> {
         let period_s = period_s.min(now_s + 1).min(WINDOW_S as u64);
-        let mut buckets = self.buckets.lock().ok()?;
+        let mut buckets = self.buckets.lock();
         buckets.advance(now_s);
         let of_second = |age_s: u64| buckets.ended.get(((now_s - age_s) % WINDOW_S as u64) as usize);
         let ended = (0..period_s).filter_map(of_second).sum();

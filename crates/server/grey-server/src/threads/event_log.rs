@@ -4,9 +4,9 @@
 use core::fmt;
 use core::str::FromStr;
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use grey_core::Event;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 /// Events that are kept; each takes about 80 bytes.
@@ -81,7 +81,7 @@ impl EventLog {
     }
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock()
     }
 
     /// Adds the events of an entry, in their order.

@@ -1,10 +1,10 @@
 //! The pools that autoscalers have reported lately. They decide nothing.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_core::{Demand, Shape};
+use parking_lot::{Mutex, MutexGuard};
 
 /// The most pools of a report, and the most that a server remembers.
 pub const MAX_POOLS: usize = 64;
@@ -25,7 +25,7 @@ pub struct ReportedPools(Mutex<BTreeMap<String, Report>>);
 
 impl ReportedPools {
     fn valid(&self) -> MutexGuard<'_, BTreeMap<String, Report>> {
-        let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = self.0.lock();
         pools.retain(|_, report| report.at.elapsed() < VALID);
         pools
     }

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use grey_node::node_client::MAX_PATIENCE;
 use grey_node::spawn::spawn_future;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc::Receiver;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -58,7 +59,7 @@ pub(crate) struct Replays(Mutex<BTreeMap<Key, (SharedReplay, Instant)>>);
 
 impl Replays {
     fn all(&self) -> MutexGuard<'_, BTreeMap<Key, (SharedReplay, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The pieces of a new snapshot. A transfer with the number 0 cannot be continued.

@@ -1,14 +1,15 @@
 //! Takes snapshots of a server's data, and sends them in pieces.
 
 use std::io::Write;
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, SyncSender};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use grey_api::{ErrorCode, Problem};
 use grey_node::spawn::spawn_blocking;
 use grey_store::{Frozen, SnapshotWriter};
+use parking_lot::Mutex;
 use tokio::sync::mpsc::{Receiver, Sender as Channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -83,7 +84,7 @@ impl SnapshotSource {
 
     /// The snapshot of an interrupted transfer, if it is as of this entry and still held.
     pub fn resume(&self, index: u64) -> Result<Option<Taken>, Problem> {
-        let held = self.interrupted.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let held = self.interrupted.lock().clone();
         let held = held.map(|(frozen, _)| frozen).filter(|frozen| frozen.facts().index == index);
         held.map(|frozen| Ok(Taken { frozen, _permit: self.permit()? })).transpose()
     }
@@ -92,10 +93,10 @@ impl SnapshotSource {
     pub fn hold(&self, frozen: &Arc<Frozen>) {
         let slot = self.interrupted.clone();
         let held_at = Instant::now();
-        *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some((frozen.clone(), held_at));
+        *slot.lock() = Some((frozen.clone(), held_at));
         tokio::runtime::Handle::current().spawn(async move {
             tokio::time::sleep(RESUME_TIMEOUT).await;
-            let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slot = slot.lock();
             // A later interruption of the same snapshot has its own time.
             if slot.as_ref().is_some_and(|(_, at)| *at == held_at) {
                 *slot = None;

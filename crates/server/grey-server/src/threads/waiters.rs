@@ -1,9 +1,9 @@
 //! The jobs for which somebody waits. Followers forward long polls, so the leader sees those of all servers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use grey_core::{JobId, TaskId};
+use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Default)]
 struct Seen {
@@ -26,7 +26,7 @@ impl Drop for Waiter<'_> {
 
 impl Waiters {
     fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub fn enter(&self, job: JobId) -> Waiter<'_> {

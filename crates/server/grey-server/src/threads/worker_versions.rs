@@ -1,10 +1,11 @@
 //! The versions that connected workers have reported to this server.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use grey_core::NodeVersion;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The latest connection of each worker, and the version in its first message.
 type ByWorker = BTreeMap<Digest, (u64, Option<NodeVersion>)>;
@@ -14,7 +15,7 @@ pub struct WorkerVersions(Arc<Mutex<ByWorker>>);
 
 impl WorkerVersions {
     fn by_worker(&self) -> MutexGuard<'_, ByWorker> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// `version` is `None` for a worker that reports none.

@@ -12,7 +12,7 @@ use super::task_facts::TASKS_READ;
 use super::task_filter::SEARCH_TIME;
 use super::{upstream, verdicts};
 use crate::history::reports::Results;
-use crate::node::Node;
+use crate::node::StoredWork;
 
 fn signer(result: &VerifiedResult) -> String {
     let name = result.node.clone().unwrap_or_else(|| result.worker.chars().take(12).collect());
@@ -40,8 +40,8 @@ fn disagreement(verification: &TaskVerification) -> Option<String> {
     Some(format!("the result of {} was contradicted by {}; {vote}", signer(first), others.join(", ")))
 }
 
-async fn described(node: &Node, task: TaskId, verified: TaskId) -> Result<Contradiction, Problem> {
-    let verification = verdicts::of_task(node, verified).await?;
+async fn described(stored: &StoredWork, task: TaskId, verified: TaskId) -> Result<Contradiction, Problem> {
+    let verification = verdicts::of_task(stored, verified).await?;
     let words = verification.as_ref().and_then(disagreement);
     let words = words.unwrap_or_else(|| "the result was contradicted by an earlier re-execution".to_owned());
     let detail =
@@ -50,8 +50,8 @@ async fn described(node: &Node, task: TaskId, verified: TaskId) -> Result<Contra
 }
 
 /// The cache hits among some tasks, each with the task that computed its result.
-async fn origins(node: &Node, tasks: TaskRange) -> Result<BTreeMap<TaskId, TaskId>, Problem> {
-    let mut results = Results::new(node.records.clone());
+async fn origins(stored: &StoredWork, tasks: TaskRange) -> Result<BTreeMap<TaskId, TaskId>, Problem> {
+    let mut results = Results::new(stored.records.clone());
     let read = grey_node::memory::read_history(move || {
         let mut origins = BTreeMap::new();
         for task in tasks.tasks() {
@@ -65,17 +65,21 @@ async fn origins(node: &Node, tasks: TaskRange) -> Result<BTreeMap<TaskId, TaskI
 
 /// The contradicted results among the tasks `from..=last` of a job and of those upstream of it, at most `limit`.
 pub async fn page(
-    node: &Node,
+    stored: &StoredWork,
     job: JobId,
     (mut from, last): (TaskId, TaskId),
     limit: usize,
 ) -> Result<ContradictionList, Problem> {
-    let (has_hits, (ids, _)) = (jobs::job(node, job).await?.cached.is_some(), TaskIds::of(node, job).await?);
+    let (has_hits, (ids, _)) =
+        (jobs::job(stored, job).await?.cached.is_some(), TaskIds::of(stored, job).await?);
     let first_own = ids.starting_at(TaskId(0)).next().map_or(from, |own| own.first);
     // Reading other jobs and the origins of hits takes long, and most clusters have no contradiction at all.
-    let has_any = node.control.read_local(|replica| replica.state().has_contradictions()).await?;
-    let earlier =
-        if has_any && from < first_own { upstream::of_job(node, job, first_own).await? } else { Vec::new() };
+    let has_any = stored.live.control.read_local(|replica| replica.state().has_contradictions()).await?;
+    let earlier = if has_any && from < first_own {
+        upstream::of_job(stored, job, first_own).await?
+    } else {
+        Vec::new()
+    };
     let reads_origins = has_any && (has_hits || !earlier.is_empty());
     let ids = ids.after(earlier);
     let most = if reads_origins { TASKS_READ as u64 } else { u64::MAX };
@@ -86,8 +90,8 @@ pub async fn page(
     };
     let (begun, mut contradictions) = (Instant::now(), Vec::new());
     while let Some(part) = part_at(from) {
-        let mut found = if reads_origins { origins(node, part).await? } else { BTreeMap::new() };
-        let found = node.control.read_with_history(move |state| {
+        let mut found = if reads_origins { origins(stored, part).await? } else { BTreeMap::new() };
+        let found = stored.live.control.read_with_history(move |state| {
             found.retain(|_, origin| state.is_contradicted(*origin));
             found.extend(state.contradicted_among(part).take(limit + 1).map(|task| (task, task)));
             found
@@ -96,7 +100,7 @@ pub async fn page(
             if contradictions.len() >= limit {
                 return Ok(ContradictionList { contradictions, next: Some(task.to_string()) });
             }
-            let mut contradiction = described(node, task, verified).await?;
+            let mut contradiction = described(stored, task, verified).await?;
             if task < first_own {
                 contradiction.detail = format!("{job} builds on its files, but {}", contradiction.detail);
             }

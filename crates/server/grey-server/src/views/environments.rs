@@ -11,7 +11,7 @@ use grey_proof::Digest;
 
 use super::job_command;
 use crate::history::reports::Results;
-use crate::node::Node;
+use crate::node::{LiveState, StoredWork};
 use crate::problems::unreadable;
 use crate::retention::Class;
 
@@ -98,13 +98,13 @@ impl Environments {
 }
 
 /// Finds the environments of a tenant that still take room.
-pub async fn find(node: &Node, tenant: TenantId) -> Result<Environments, Problem> {
+pub async fn find(stored: &StoredWork, tenant: TenantId) -> Result<Environments, Problem> {
     let now_ms = wall_ms();
     let live = move |state: &State| Environments::of_live_jobs(state, tenant, now_ms);
-    let mut found = node.control.read_with_history(live).await?;
-    node.control.wait_for_missing_history().await?;
-    let records = node.records.clone();
-    let retention = node.retention.clone();
+    let mut found = stored.live.control.read_with_history(live).await?;
+    stored.live.control.wait_for_missing_history().await?;
+    let records = stored.records.clone();
+    let retention = stored.retention.clone();
     let mut found = read_history(move || -> Result<Environments, Problem> {
         let mut results = Results::new(records.clone());
         let mut before = JobId(u64::MAX);
@@ -132,7 +132,7 @@ pub async fn find(node: &Node, tenant: TenantId) -> Result<Environments, Problem
     })
     .await??;
     let layers = found.all.values().flat_map(|environment| environment.layers.keys().copied()).collect();
-    let inputs = inputs_among(node, tenant, layers).await?;
+    let inputs = inputs_among(&stored.live, tenant, layers).await?;
     let Environments { all, builds } = &mut found;
     all.retain(|id, Environment { status, layers }| {
         layers.retain(|layer, _| inputs.contains_key(layer) || builds.contains_key(layer));
@@ -145,11 +145,11 @@ pub async fn find(node: &Node, tenant: TenantId) -> Result<Environments, Problem
 
 /// Those of `layers` that the tenant has as inputs, each with whether it is in use.
 pub async fn inputs_among(
-    node: &Node,
+    live: &LiveState,
     tenant: TenantId,
     layers: BTreeSet<Digest>,
 ) -> Result<BTreeMap<Digest, bool>, Problem> {
-    let read = node.control.read_with_history(move |state| {
+    let read = live.control.read_with_history(move |state| {
         let inputs = layers.into_iter().filter(|layer| state.has_input(tenant, *layer));
         inputs.map(|layer| (layer, state.is_input_in_use(tenant, layer))).collect()
     });

@@ -17,9 +17,9 @@ const MAX_WORKERS_CHECKED: usize = 200_000;
 
 /// Explains the state of a task: the reason, the number of tasks ahead of it, and the estimated wait.
 pub async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplanation, Problem> {
-    let facts = facts(node, task).await?;
-    let status = task_status(node, &facts, &mut LastReport::default())?;
-    let found = node.control.read_linearizable(move |replica| {
+    let facts = facts(&node.stored, task).await?;
+    let status = task_status(&node.stored, &facts, &mut LastReport::default())?;
+    let found = node.live.control.read_linearizable(move |replica| {
         let state = replica.state();
         let group = state.group_of(task).map(|(first, _)| first);
         (
@@ -31,7 +31,7 @@ pub async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplanation, P
         )
     });
     let (ahead, basis, feasible, demand, has_quota) = found.await?;
-    let pool = ahead.and(demand).and_then(|demand| node.machine_pools.find(&demand));
+    let pool = ahead.and(demand).and_then(|demand| node.workers.machine_pools.find(&demand));
     let reason = match (status.reason, &pool) {
         (Some(reason), Some((pool, true))) if has_quota => {
             Some(format!("a worker of the pool `{pool}` is on its way; until then, {reason}"))
@@ -44,7 +44,7 @@ pub async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplanation, P
         (Some(ahead), Some(Basis::Share(estimate))) => (Some(ahead), Some(estimate)),
         (Some(ahead), Some(Basis::Nothing)) => (Some(ahead), None),
         (Some((tasks, more)), Some(Basis::Peers(peers))) => {
-            let (records, rate) = (node.records.clone(), node.rate.clone());
+            let (records, rate) = (node.stored.records.clone(), node.monitoring.rate.clone());
             // The estimate reads reports from the disk.
             let estimated =
                 grey_node::memory::read_history(move || estimate(tasks, &peers, &records, &rate)).await?;

@@ -10,7 +10,6 @@ use grey_node::clock::wall_ms;
 use grey_node::troubles::Trouble;
 
 use crate::health::holder;
-use crate::leader::raise;
 use crate::metrics::known_workers;
 use crate::node::Node;
 
@@ -51,12 +50,13 @@ fn add_workers(health: &mut HealthStatus, state: &State, now_ms: u64) {
 
 /// The health as a function of the state and the rest of the status, for the thread that has them.
 pub fn of_cluster(node: &Node) -> impl FnOnce(&State, &ClusterStatus) -> HealthStatus + Send + use<> {
-    let mut servers = vec![(node.server, node.health.own())];
-    servers.extend(node.health.others().into_iter().map(|(number, peer)| (number, peer.troubles)));
-    let (workers, leads) = (node.health.workers.current(Instant::now()), node.leads());
+    let mut servers = vec![(node.live.server, node.monitoring.health.own())];
+    servers.extend(node.monitoring.health.others().into_iter().map(|(number, peer)| (number, peer.troubles)));
+    let (workers, leads) = (node.monitoring.health.workers.current(Instant::now()), node.live.leads());
     let offsets_ms = grey_node::clock::offsets_ms();
-    let pools = node.machine_pools.failing();
-    let blocked = raise::refusal(node).filter(|problem| problem.code == ErrorCode::Conflict);
+    let pools = node.workers.machine_pools.failing();
+    let refusal = node.monitoring.raise_obstacle.refusal(&node.live.membership(), node.live.is_local);
+    let blocked = refusal.filter(|problem| problem.code == ErrorCode::Conflict);
     move |state, status| {
         let mut health = status.diagnosis(wall_ms());
         if !state.is_served() {
@@ -116,10 +116,11 @@ pub fn of_cluster(node: &Node) -> impl FnOnce(&State, &ClusterStatus) -> HealthS
 /// Adds the troubles of a task to the reason for its state.
 pub async fn add_to_reason(node: &Node, task: TaskId, reason: &mut Option<String>) -> Result<(), Problem> {
     let is_about_it = |one: &Trouble| one.task == Some(task);
-    let (mut troubles, mut reports) = (node.troubles.list(), node.health.workers.current(Instant::now()));
+    let (mut troubles, mut reports) =
+        (node.monitoring.troubles.list(), node.monitoring.health.workers.current(Instant::now()));
     reports.retain(|(_, report)| report.iter().any(is_about_it));
     if !reports.is_empty() {
-        let holder = node.control.read_local(move |replica| holder(replica.state(), task)).await?;
+        let holder = node.live.control.read_local(move |replica| holder(replica.state(), task)).await?;
         let of_holder = reports.iter().filter(|(worker, _)| Some(*worker) == holder);
         troubles.extend(of_holder.flat_map(|(_, report)| report.iter().cloned()));
     }

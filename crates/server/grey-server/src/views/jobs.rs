@@ -12,7 +12,7 @@ use grey_io::shell::shell_word;
 use grey_proof::Digest;
 
 use crate::auth::person;
-use crate::node::Node;
+use crate::node::{LiveState, StoredWork};
 use crate::problems::unreadable;
 use crate::retention::Class;
 
@@ -101,7 +101,7 @@ impl Produced {
 }
 
 pub fn job_status(
-    node: &Node,
+    stored: &StoredWork,
     id: JobId,
     info: &JobInfo,
     total: &Counts,
@@ -118,17 +118,18 @@ pub fn job_status(
         user,
         person,
     } = produced;
-    let content_deleted = ended_at_ms.is_some() && node.retention.applied.is_deleted(id);
+    let content_deleted = ended_at_ms.is_some() && stored.retention.applied.is_deleted(id);
     let kept = |bytes: u64, class| {
-        let is_gone =
-            bytes == 0 || content_deleted || node.retention.has_expired(&node.records, ended_at_ms, class);
+        let is_gone = bytes == 0
+            || content_deleted
+            || stored.retention.has_expired(&stored.records, ended_at_ms, class);
         if is_gone { 0 } else { bytes }
     };
     let stored_bytes = kept(log_bytes, Class::Logs).saturating_add(kept(file_bytes, Class::Results));
     JobStatus {
         id: id.to_string(),
         name: info.name.clone(),
-        tenant: node.tenant_name(info.tenant),
+        tenant: stored.live.tenant_name(info.tenant),
         submitter: info.submitter.clone(),
         person: person.map(|person| person.to_string()),
         user,
@@ -162,77 +163,78 @@ pub fn no_such(what: &str, id: impl core::fmt::Display) -> Problem {
 
 /// The error for a missing record. Numbers are consecutive, so they tell whether the job or task never existed or its
 /// retention has ended.
-pub(super) async fn without_record(node: &Node, what: &str, number: u64, id: String) -> Problem {
+pub(super) async fn without_record(stored: &StoredWork, what: &str, number: u64, id: String) -> Problem {
     let submitted = |replica: &grey_replica::Replica| {
         let meta = replica.state().meta();
         (meta.jobs_submitted, meta.tasks_submitted)
     };
-    let (jobs, tasks) = match node.control.read_linearizable(submitted).await {
+    let (jobs, tasks) = match stored.live.control.read_linearizable(submitted).await {
         Ok(submitted) => submitted,
         Err(problem) => return problem,
     };
     let given = if what == "job" { jobs } else { tasks };
-    if (1..=given).contains(&number) && node.records.incomplete_until_ms() > 0 {
-        return node.retention.not_retained(format!("{what} {id}"), Class::History);
+    if (1..=given).contains(&number) && stored.records.incomplete_until_ms() > 0 {
+        return stored.retention.not_retained(format!("{what} {id}"), Class::History);
     }
     no_such(what, id)
 }
 
 /// An ended job. Some records remain after their retention has ended, but are not shown.
-pub async fn ended_job(node: &Node, id: JobId) -> Result<JobRecord, Problem> {
-    let record = node.records.job(id).map_err(|error| unreadable(&error))?;
-    let horizon_ms = node.records.horizons().history_ms;
+pub async fn ended_job(stored: &StoredWork, id: JobId) -> Result<JobRecord, Problem> {
+    let record = stored.records.job(id).map_err(|error| unreadable(&error))?;
+    let horizon_ms = stored.records.horizons().history_ms;
     match record.filter(|record| record.ended_at_ms > horizon_ms) {
         Some(record) => Ok(record),
-        None => Err(without_record(node, "job", id.0, id.to_string()).await),
+        None => Err(without_record(stored, "job", id.0, id.to_string()).await),
     }
 }
 
 /// The tenant of a job that is still kept.
-pub async fn tenant_of_job(node: &Node, id: JobId) -> Result<Option<TenantId>, Problem> {
+pub async fn tenant_of_job(stored: &StoredWork, id: JobId) -> Result<Option<TenantId>, Problem> {
     if let Some(tenant) =
-        node.control.find_live(move |state| state.jobs().get(&id).map(|job| job.info.tenant)).await?
+        stored.live.control.find_live(move |state| state.jobs().get(&id).map(|job| job.info.tenant)).await?
     {
         return Ok(Some(tenant));
     }
-    tenant_of_ended_job(node, id)
+    tenant_of_ended_job(stored, id)
 }
 
 /// The tenant of a job that has ended and is still kept.
-pub fn tenant_of_ended_job(node: &Node, id: JobId) -> Result<Option<TenantId>, Problem> {
-    let record = node.records.job(id).map_err(|error| unreadable(&error))?;
-    let horizon_ms = node.records.horizons().history_ms;
+pub fn tenant_of_ended_job(stored: &StoredWork, id: JobId) -> Result<Option<TenantId>, Problem> {
+    let record = stored.records.job(id).map_err(|error| unreadable(&error))?;
+    let horizon_ms = stored.records.horizons().history_ms;
     Ok(record.filter(|record| record.ended_at_ms > horizon_ms).map(|record| record.info.tenant))
 }
 
 /// The tenant of a task that is still kept.
-pub async fn tenant_of_task(node: &Node, task: TaskId) -> Result<Option<TenantId>, Problem> {
-    let live = node.control.find_live(move |state| {
+pub async fn tenant_of_task(stored: &StoredWork, task: TaskId) -> Result<Option<TenantId>, Problem> {
+    let live = stored.live.control.find_live(move |state| {
         let (_, group) = state.group_of(task)?;
         state.jobs().get(&group.job).map(|job| job.info.tenant)
     });
     if let Some(tenant) = live.await? {
         return Ok(Some(tenant));
     }
-    let found = node.records.job_of(task).map_err(|error| unreadable(&error))?;
-    let horizon_ms = node.records.horizons().history_ms;
+    let found = stored.records.job_of(task).map_err(|error| unreadable(&error))?;
+    let horizon_ms = stored.records.horizons().history_ms;
     Ok(found.filter(|(_, record)| record.ended_at_ms > horizon_ms).map(|(_, record)| record.info.tenant))
 }
 
 /// A live or ended job.
-pub async fn job(node: &Node, id: JobId) -> Result<JobStatus, Problem> {
-    let live = node
+pub async fn job(stored: &StoredWork, id: JobId) -> Result<JobStatus, Problem> {
+    let live = stored
+        .live
         .control
         .find_live(move |state| {
             state.jobs().get(&id).map(|job| (job.info.clone(), job.counts, Produced::by_live(state, id)))
         })
         .await?;
     match live {
-        Some((info, total, output)) => Ok(job_status(node, id, &info, &total, None, output)),
+        Some((info, total, output)) => Ok(job_status(stored, id, &info, &total, None, output)),
         None => {
-            let record = ended_job(node, id).await?;
+            let record = ended_job(stored, id).await?;
             Ok(job_status(
-                node,
+                stored,
                 id,
                 &record.info,
                 &record.counts,
@@ -254,8 +256,12 @@ pub fn job_state(counts: &Counts, tally: Option<&WorkTally>) -> &'static str {
 }
 
 /// The groups of tasks of a live or ended job, in order.
-pub async fn groups(node: &Node, id: JobId) -> Result<(Arc<JobInfo>, Vec<(TaskRange, TaskSpec)>), Problem> {
-    let live = node
+pub async fn groups(
+    stored: &StoredWork,
+    id: JobId,
+) -> Result<(Arc<JobInfo>, Vec<(TaskRange, TaskSpec)>), Problem> {
+    let live = stored
+        .live
         .control
         .find_live(move |state| {
             let info = state.jobs().get(&id)?.info.clone();
@@ -270,39 +276,41 @@ pub async fn groups(node: &Node, id: JobId) -> Result<(Arc<JobInfo>, Vec<(TaskRa
     if let Some(found) = live {
         return Ok(found);
     }
-    let record = ended_job(node, id).await?;
+    let record = ended_job(stored, id).await?;
     Ok((Arc::new(record.info), record.groups))
 }
 
 /// How the stages of a live or ended job follow one another.
-pub async fn flow(node: &Node, id: JobId) -> Result<Option<Flow>, Problem> {
-    let live = node.control.find_live(move |state| {
+pub async fn flow(stored: &StoredWork, id: JobId) -> Result<Option<Flow>, Problem> {
+    let live = stored.live.control.find_live(move |state| {
         let is_live = state.jobs().contains_key(&id);
         is_live.then(|| state.flow(id).map(|flow| flow.as_ref().clone()))
     });
     if let Some(flow) = live.await? {
         return Ok(flow);
     }
-    Ok(node.records.flow(id).map_err(|error| unreadable(&error))?.map(|record| record.flow))
+    Ok(stored.records.flow(id).map_err(|error| unreadable(&error))?.map(|record| record.flow))
 }
 
 /// The live jobs of some tasks.
-pub async fn jobs_of(node: &Node, tasks: Vec<TaskId>) -> Result<BTreeSet<JobId>, Problem> {
+pub async fn jobs_of(live: &LiveState, tasks: Vec<TaskId>) -> Result<BTreeSet<JobId>, Problem> {
     let jobs = move |state: &State| {
         let groups = tasks.iter().filter_map(|task| state.group_of(*task));
         groups.map(|(_, group)| group.job).collect()
     };
-    node.control.read_with_history(jobs).await
+    live.control.read_with_history(jobs).await
 }
 
 /// The tasks of a live or ended job, and how many are in each state.
-pub async fn tasks_of_job(node: &Node, job: JobId) -> Result<(TaskRange, Counts), Problem> {
-    let live =
-        node.control.find_live(move |state| state.jobs().get(&job).map(|job| (job.info.tasks, job.counts)));
+pub async fn tasks_of_job(stored: &StoredWork, job: JobId) -> Result<(TaskRange, Counts), Problem> {
+    let live = stored
+        .live
+        .control
+        .find_live(move |state| state.jobs().get(&job).map(|job| (job.info.tasks, job.counts)));
     if let Some(found) = live.await? {
         return Ok(found);
     }
-    let record = ended_job(node, job).await?;
+    let record = ended_job(stored, job).await?;
     Ok((record.info.tasks, record.counts))
 }
 
@@ -310,12 +318,12 @@ pub async fn tasks_of_job(node: &Node, job: JobId) -> Result<(TaskRange, Counts)
 pub struct TaskIds(Vec<TaskRange>);
 
 impl TaskIds {
-    pub async fn of(node: &Node, job: JobId) -> Result<(TaskIds, Counts), Problem> {
-        let (tasks, counts) = tasks_of_job(node, job).await?;
+    pub async fn of(stored: &StoredWork, job: JobId) -> Result<(TaskIds, Counts), Problem> {
+        let (tasks, counts) = tasks_of_job(stored, job).await?;
         if counts.total() == u64::from(tasks.count) {
             return Ok((TaskIds(vec![tasks]), counts));
         }
-        let stages = flow(node, job).await?.map(|flow| flow.stages).unwrap_or_default();
+        let stages = flow(stored, job).await?.map(|flow| flow.stages).unwrap_or_default();
         Ok((TaskIds(stages.iter().map(|stage| stage.tasks).collect()), counts))
     }
 

@@ -13,7 +13,7 @@ use tokio::runtime::Handle;
 use super::jobs::groups;
 use super::task_filter::SEARCH_TIME;
 use crate::history::records::LastBlock;
-use crate::node::Node;
+use crate::node::{Node, StoredWork};
 use crate::problems::unreadable;
 
 /// Reports that are read at once.
@@ -44,8 +44,8 @@ struct Page<'a> {
 }
 
 /// The tasks of a job that declare themselves safe to run again. `None` if the job has expired, or only checks others.
-fn repeatable_tasks(node: &Node, job: JobId) -> Result<Option<Vec<TaskRange>>, Problem> {
-    let (info, groups) = match Handle::current().block_on(groups(node, job)) {
+fn repeatable_tasks(stored: &StoredWork, job: JobId) -> Result<Option<Vec<TaskRange>>, Problem> {
+    let (info, groups) = match Handle::current().block_on(groups(stored, job)) {
         Err(problem) if matches!(problem.code, ErrorCode::NotRetained | ErrorCode::NotFound) => {
             return Ok(None);
         }
@@ -76,7 +76,7 @@ impl Page<'_> {
             }
             let repeatable = match self.jobs.entry(context.job) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(place) => place.insert(repeatable_tasks(self.node, context.job)?),
+                Entry::Vacant(place) => place.insert(repeatable_tasks(&self.node.stored, context.job)?),
             };
             let Some(repeatable) = repeatable else { continue };
             for (task, leaf) in
@@ -89,6 +89,7 @@ impl Page<'_> {
                 }
                 let last = self
                     .node
+                    .stored
                     .records
                     .last_attempt(task, &mut self.block)
                     .map_err(|error| unreadable(&error))?;
@@ -103,7 +104,7 @@ impl Page<'_> {
                     job: context.job.to_string(),
                     tenant: context.tenant.to_string(),
                     worker: report.node.to_string(),
-                    node: self.node.worker_name(&report.node),
+                    node: self.node.live.worker_name(&report.node),
                     exit_code: outcome.exit_code(),
                     cached_from: origin.map(|origin| origin.to_string()),
                     repeatable: repeatable.iter().any(|tasks| tasks.contains(task)),
@@ -122,8 +123,8 @@ impl Page<'_> {
         loop {
             let first_hit = next.position.checked_sub(AttemptPointer::FIRST_OF_HITS);
             let reports = match first_hit {
-                Some(task) => self.node.records.hits_from(task, REPORTS_READ),
-                None => (self.node.records.reports_from(next.position, REPORTS_READ))
+                Some(task) => self.node.stored.records.hits_from(task, REPORTS_READ),
+                None => (self.node.stored.records.reports_from(next.position, REPORTS_READ))
                     .map(|reports| reports.into_iter().map(|report| (report.position, report)).collect()),
             };
             let reports = reports.map_err(|error| unreadable(&error))?;
@@ -149,9 +150,9 @@ impl Page<'_> {
 }
 
 /// Adds the verdicts. The state has contradictions and open verifications, and history has the rest.
-fn with_verdicts(node: &Node, found: Vec<Found>) -> Result<Vec<SignedResult>, Problem> {
+fn with_verdicts(stored: &StoredWork, found: Vec<Found>) -> Result<Vec<SignedResult>, Problem> {
     let tasks: Vec<TaskId> = found.iter().flat_map(|found| found.tasks.iter().copied()).collect();
-    let read = node.control.read_with_history(move |state| {
+    let read = stored.live.control.read_with_history(move |state| {
         let verdict = |task| match state.is_contradicted(task) {
             true => Some((task, Some(Verdict::NotReproducible))),
             false if state.is_deferred(task) => Some((task, None)),
@@ -166,7 +167,7 @@ fn with_verdicts(node: &Node, found: Vec<Found>) -> Result<Vec<SignedResult>, Pr
             verified.extend(match in_state.get(&task) {
                 Some(verdict) => Some((task, *verdict)),
                 None => {
-                    let own = node.records.verdicts(task)?.into_iter().rfind(|leaf| leaf.task == task);
+                    let own = stored.records.verdicts(task)?.into_iter().rfind(|leaf| leaf.task == task);
                     own.map(|leaf| (task, Some(leaf.verdict)))
                 }
             });
@@ -190,5 +191,5 @@ pub fn page(node: &Node, search: &Search) -> Result<(Vec<SignedResult>, Option<A
     let mut page =
         Page { node, search, found: Vec::new(), jobs: BTreeMap::new(), block: LastBlock::default() };
     let next = page.fill()?;
-    Ok((with_verdicts(node, page.found)?, next))
+    Ok((with_verdicts(&node.stored, page.found)?, next))
 }

@@ -4,17 +4,17 @@ use grey_api::{StorageStatus, StorageUser};
 use grey_core::State;
 
 use crate::auth::Scope;
-use crate::node::Node;
+use crate::node::StoredWork;
 
 /// The tenants and the jobs that a status names.
 const SHOWN: usize = 3;
 
 /// The status as a function of the state, for the thread that has it.
-pub fn status(node: &Node, scope: Scope) -> impl FnOnce(&State) -> StorageStatus + Send + use<> {
-    let bucket = node.blobs.store_url();
+pub fn status(stored: &StoredWork, scope: Scope) -> impl FnOnce(&State) -> StorageStatus + Send + use<> {
+    let bucket = stored.blobs.store_url();
     let mut status =
-        StorageStatus { bucket, holds_back: node.blobs.local.holds_back(), ..StorageStatus::default() };
-    let mut jobs = node.retention.largest_jobs();
+        StorageStatus { bucket, holds_back: stored.blobs.local.holds_back(), ..StorageStatus::default() };
+    let mut jobs = stored.retention.largest_jobs();
     move |state| {
         if scope != Scope::All {
             return status;

@@ -6,7 +6,7 @@ use grey_core::{GangEnd, Outcome, Tier};
 use super::task_facts::TaskFacts;
 use crate::history::records::FoundAttempt;
 use crate::history::reports::LastReport;
-use crate::node::Node;
+use crate::node::StoredWork;
 use crate::problems::unreadable;
 
 /// The most attempts that are read to find out how a task ended, if its job has no cancelled tasks.
@@ -39,7 +39,7 @@ impl End {
 }
 
 pub(crate) fn end_of(
-    node: &Node,
+    stored: &StoredWork,
     facts: &TaskFacts,
     attempts: &[FoundAttempt],
     reports: &mut LastReport,
@@ -48,13 +48,13 @@ pub(crate) fn end_of(
         return Ok(End::Completed);
     }
     if facts.spec.options.gang.is_some() {
-        return end_of_member(node, facts, attempts);
+        return end_of_member(stored, facts, attempts);
     }
     let (mut failures, mut losses) = (0u32, 0u32);
     // Beside cancelled tasks, only the whole count tells a failed one.
     let most = if facts.counts.cancelled > 0 { attempts.len() } else { MAX_ATTEMPTS_CHECKED };
     for found in attempts.iter().rev().take(most) {
-        let attempt = reports.attempt(&node.records, *found)?;
+        let attempt = reports.attempt(&stored.records, *found)?;
         match attempt.outcome() {
             _ if attempt.interrupted().is_some() => {}
             Some(outcome) if outcome.is_success() => return Ok(End::Completed),
@@ -66,7 +66,7 @@ pub(crate) fn end_of(
     if failures > u32::from(retries.failure) || losses > u32::from(retries.infrastructure) {
         return Ok(End::Failed);
     }
-    match node.records.lost_attempt(facts.task).map_err(|error| unreadable(&error))? {
+    match stored.records.lost_attempt(facts.task).map_err(|error| unreadable(&error))? {
         Some(lost) if lost.was_cancelled => return Ok(End::Cancelled { lost: lost.epoch.0 }),
         Some(lost) if attempts.last().is_some_and(|last| last.epoch == lost.epoch.0) => {
             return Ok(End::Failed);
@@ -83,9 +83,9 @@ pub(crate) fn end_of(
 }
 
 /// The members of a gang end alike, whatever their own attempts did.
-fn end_of_member(node: &Node, facts: &TaskFacts, attempts: &[FoundAttempt]) -> Result<End, Problem> {
+fn end_of_member(stored: &StoredWork, facts: &TaskFacts, attempts: &[FoundAttempt]) -> Result<End, Problem> {
     let lost =
-        node.records.lost_attempt(facts.task).map_err(|error| unreadable(&error))?.map(|lost| lost.epoch.0);
+        stored.records.lost_attempt(facts.task).map_err(|error| unreadable(&error))?.map(|lost| lost.epoch.0);
     let lost = lost.filter(|lost| attempts.last().is_none_or(|last| last.epoch < *lost));
     Ok(match facts.spec.job_facts().gang_end {
         Some(GangEnd::Completed) => End::Completed,

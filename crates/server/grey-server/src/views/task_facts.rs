@@ -13,7 +13,7 @@ use super::sharing::{after_preemption, reason_outside_queue, stopping_reason};
 use super::unfinished::unfinished;
 use super::waiting_reason::{assigned_reason, secrets_reason, unmet_job_reason, waiting_reason};
 use crate::auth::{self, Scope, Visible};
-use crate::node::Node;
+use crate::node::{LiveState, StoredWork};
 use crate::problems::unreadable;
 
 /// Tasks that are looked up at once. The control thread does nothing else meanwhile.
@@ -211,8 +211,8 @@ struct EndedJob {
 }
 
 impl EndedJob {
-    fn of(node: &Node, id: JobId, record: JobRecord) -> Result<EndedJob, Problem> {
-        let flow = node.records.flow(id).map_err(|error| unreadable(&error))?;
+    fn of(stored: &StoredWork, id: JobId, record: JobRecord) -> Result<EndedJob, Problem> {
+        let flow = stored.records.flow(id).map_err(|error| unreadable(&error))?;
         let groups = record.groups.into_iter().map(|(tasks, spec)| (tasks, Arc::new(spec))).collect();
         let (info, counts, ended_at_ms) = (Arc::new(record.info), record.counts, record.ended_at_ms);
         Ok(EndedJob { id, info, groups, counts, ended_at_ms, flow })
@@ -249,21 +249,21 @@ impl EndedJob {
 }
 
 /// The facts of a task of a live or ended job.
-pub async fn facts(node: &Node, task: TaskId) -> Result<TaskFacts, Problem> {
-    if let Some(facts) = node.control.find_live(move |state| live_facts(state, task)).await? {
+pub async fn facts(stored: &StoredWork, task: TaskId) -> Result<TaskFacts, Problem> {
+    if let Some(facts) = stored.live.control.find_live(move |state| live_facts(state, task)).await? {
         return Ok(facts);
     }
-    let found = node.records.job_of(task).map_err(|error| unreadable(&error))?;
-    let horizon_ms = node.records.horizons().history_ms;
+    let found = stored.records.job_of(task).map_err(|error| unreadable(&error))?;
+    let horizon_ms = stored.records.horizons().history_ms;
     let Some((job, record)) = found.filter(|(_, record)| record.ended_at_ms > horizon_ms) else {
-        return Err(without_record(node, "task", task.0, task.to_string()).await);
+        return Err(without_record(stored, "task", task.0, task.to_string()).await);
     };
-    EndedJob::of(node, job, record)?.facts(task).ok_or_else(|| no_such("task", task))
+    EndedJob::of(stored, job, record)?.facts(task).ok_or_else(|| no_such("task", task))
 }
 
 /// The tasks that have ended, at most `limit`, in their order. Fails if one is outside the scope or unknown.
 pub async fn facts_of_ended(
-    node: &Node,
+    stored: &StoredWork,
     tasks: &[TaskId],
     limit: usize,
     scope: Visible,
@@ -273,7 +273,7 @@ pub async fn facts_of_ended(
     let (mut found, mut others) = (Vec::new(), Vec::new());
     for part in tasks.chunks(TASKS_READ) {
         let (part, scope) = (part.to_vec(), scope.clone());
-        let read = node.control.read_with_history(move |state| {
+        let read = stored.live.control.read_with_history(move |state| {
             let (mut ended, mut others) = (Vec::new(), Vec::new());
             for task in part {
                 let Some((_, group)) = state.group_of(task) else {
@@ -296,21 +296,21 @@ pub async fn facts_of_ended(
         others.extend(without);
     }
     if !others.is_empty() {
-        node.control.wait_for_missing_history().await?;
+        stored.live.control.wait_for_missing_history().await?;
     }
     let mut last: Option<EndedJob> = None;
-    let horizon_ms = node.records.horizons().history_ms;
+    let horizon_ms = stored.records.horizons().history_ms;
     for task in others.into_iter().take(limit) {
         if last.as_ref().is_none_or(|job| !job.info.tasks.contains(task)) {
-            let job = node.records.job_of(task).map_err(|error| unreadable(&error))?;
+            let job = stored.records.job_of(task).map_err(|error| unreadable(&error))?;
             let job = job.filter(|(_, record)| record.ended_at_ms > horizon_ms);
             let Some((job, record)) = job.filter(|(_, record)| scope.has(record.info.tenant)) else {
                 return Err(match scope.scope {
-                    Scope::All => without_record(node, "task", task.0, task.to_string()).await,
+                    Scope::All => without_record(stored, "task", task.0, task.to_string()).await,
                     _ => missing(task),
                 });
             };
-            last = Some(EndedJob::of(node, job, record)?);
+            last = Some(EndedJob::of(stored, job, record)?);
         }
         let facts = last.as_ref().and_then(|job| job.facts(task));
         found.push(facts.ok_or_else(|| no_such("task", task))?);
@@ -322,25 +322,25 @@ pub async fn facts_of_ended(
 
 /// The tasks of a job from `from` on, at most `limit`.
 pub async fn facts_of_job(
-    node: &Node,
+    stored: &StoredWork,
     job: JobId,
     from: TaskId,
     limit: usize,
 ) -> Result<Vec<TaskFacts>, Problem> {
-    let (ids, _) = TaskIds::of(node, job).await?;
-    facts_of_tasks(node, job, ids.starting_at(from).flat_map(TaskRange::tasks).take(limit).collect()).await
+    let (ids, _) = TaskIds::of(stored, job).await?;
+    facts_of_tasks(stored, job, ids.starting_at(from).flat_map(TaskRange::tasks).take(limit).collect()).await
 }
 
 /// Tasks of a job from `from` on that are in a state of unfinished tasks, at most `limit`, and where the next page
 /// begins.
 pub(crate) async fn unfinished_of_job(
-    node: &Node,
+    live: &LiveState,
     job: JobId,
     from: TaskId,
     limit: usize,
     wanted: &'static str,
 ) -> Result<(Vec<TaskFacts>, Option<TaskId>), Problem> {
-    let found = node.control.find_live(move |state| {
+    let found = live.control.find_live(move |state| {
         let (tasks, next) = unfinished(state, state.jobs().get(&job)?, from, limit, Some(wanted));
         Some((tasks.into_iter().filter_map(|task| live_facts(state, task)).collect(), next))
     });
@@ -348,30 +348,34 @@ pub(crate) async fn unfinished_of_job(
 }
 
 /// Some tasks of a live or ended job, in the given order.
-pub async fn facts_of_tasks(node: &Node, job: JobId, tasks: Vec<TaskId>) -> Result<Vec<TaskFacts>, Problem> {
+pub async fn facts_of_tasks(
+    stored: &StoredWork,
+    job: JobId,
+    tasks: Vec<TaskId>,
+) -> Result<Vec<TaskFacts>, Problem> {
     let tasks = Arc::new(tasks);
     let wanted = tasks.clone();
-    let live = node.control.find_live(move |state| {
+    let live = stored.live.control.find_live(move |state| {
         let is_live = state.jobs().contains_key(&job);
         is_live.then(|| wanted.iter().filter_map(|task| live_facts(state, *task)).collect::<Vec<_>>())
     });
     if let Some(found) = live.await? {
         return Ok(found);
     }
-    let ended = EndedJob::of(node, job, ended_job(node, job).await?)?;
+    let ended = EndedJob::of(stored, job, ended_job(stored, job).await?)?;
     Ok(tasks.iter().filter_map(|task| ended.facts(*task)).collect())
 }
 
 /// Tasks of live jobs from `from` on that have not ended and are in `wanted`, if that is a state, at most `limit`, and
 /// the task at which the next page begins.
 pub async fn facts_of_live(
-    node: &Node,
+    live: &LiveState,
     from: TaskId,
     limit: usize,
     scope: Visible,
     wanted: Option<&'static str>,
 ) -> Result<(Vec<TaskFacts>, Option<TaskId>), Problem> {
-    node.control
+    live.control
         .read_with_history(move |state| {
             let mut found = Vec::new();
             for job in state.jobs().values().filter(|job| scope.has(job.info.tenant)) {
@@ -388,11 +392,12 @@ pub async fn facts_of_live(
 
 /// The first of these tasks that run on a worker in contact, at most `limit`.
 pub async fn facts_of_running(
-    node: &Node,
+    live_state: &LiveState,
     tasks: Vec<TaskId>,
     limit: usize,
 ) -> Result<Vec<TaskFacts>, Problem> {
-    node.control
+    live_state
+        .control
         .read_with_history(move |state| {
             let runs = |task: &TaskId| {
                 state.live().get(task).is_some_and(|live| matches!(live.phase, Phase::Running { .. }))

@@ -8,7 +8,7 @@ use grey_core::{JobId, TaskId, TaskRange};
 use super::task_facts::{self, TaskFacts};
 use super::{jobs, results};
 use crate::history::reports::LastReport;
-use crate::node::Node;
+use crate::node::StoredWork;
 use crate::problems::unreadable;
 
 /// The most tasks that are checked at once. The control thread does nothing else meanwhile.
@@ -18,15 +18,15 @@ pub const SEARCH_TIME: Duration = Duration::from_millis(500);
 
 /// Tasks of a job from `from` on that are in a state, at most `limit`, and where the next page begins.
 pub async fn page(
-    node: &Node,
+    stored: &StoredWork,
     job: JobId,
     from: TaskId,
     limit: usize,
     state: &'static str,
 ) -> Result<(Vec<TaskFacts>, Option<TaskId>), Problem> {
-    let (ids, counts) = jobs::TaskIds::of(node, job).await?;
+    let (ids, counts) = jobs::TaskIds::of(stored, job).await?;
     if ["pending", "assigned", "running"].contains(&state) {
-        return task_facts::unfinished_of_job(node, job, from, limit, state).await;
+        return task_facts::unfinished_of_job(&stored.live, job, from, limit, state).await;
     }
     let (begun, mut found) = (Instant::now(), Vec::new());
     let is_empty = match state {
@@ -48,12 +48,12 @@ pub async fn page(
     let mut next = from;
     while let Some(left) = ids.starting_at(next).next() {
         let part = TaskRange { count: left.count.min(MAX_TASKS_READ), ..left };
-        let wanted = candidates(node, part, state).await?;
-        for facts in task_facts::facts_of_tasks(node, job, wanted).await? {
+        let wanted = candidates(stored, part, state).await?;
+        for facts in task_facts::facts_of_tasks(stored, job, wanted).await? {
             let is_wanted = match facts.live_state() {
                 Some(live) => live == state,
                 None if facts.spec.job_facts().was_empty => state == "completed",
-                None => is_sure || results::task_status(node, &facts, &mut reports)?.state == state,
+                None => is_sure || results::task_status(stored, &facts, &mut reports)?.state == state,
             };
             if !is_wanted {
                 continue;
@@ -72,11 +72,11 @@ pub async fn page(
 }
 
 /// Leaves out the tasks that have succeeded, if the state is that of others.
-pub async fn candidates(node: &Node, part: TaskRange, state: &str) -> Result<Vec<TaskId>, Problem> {
+pub async fn candidates(stored: &StoredWork, part: TaskRange, state: &str) -> Result<Vec<TaskId>, Problem> {
     if !["failed", "cancelled"].contains(&state) {
         return Ok(part.tasks().collect());
     }
-    let records = node.records.clone();
+    let records = stored.records.clone();
     let successes = grey_node::memory::read_history(move || records.successes(part)).await?;
     let successes = successes.map_err(|error| unreadable(&error))?;
     Ok(part.tasks().zip(successes).filter(|(_, succeeded)| !succeeded).map(|(task, _)| task).collect())

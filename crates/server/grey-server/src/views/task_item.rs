@@ -4,7 +4,7 @@ use grey_core::{Flow, Items, JobId, TaskSpec};
 
 use super::jobs;
 use super::task_facts::TaskFacts;
-use crate::node::Node;
+use crate::node::StoredWork;
 
 /// Finds the items of tasks. It keeps the stages of the last job, because a page has many tasks of each.
 #[derive(Default)]
@@ -12,10 +12,10 @@ pub struct TaskItems(Option<(JobId, Option<Flow>)>);
 
 impl TaskItems {
     /// A status must not wait for other servers, so a list that this one lacks gives no item.
-    pub async fn of(&mut self, node: &Node, facts: &TaskFacts) -> Option<String> {
-        node.retention.must_not_be_deleted(facts.job, "the item").ok()?;
+    pub async fn of(&mut self, stored: &StoredWork, facts: &TaskFacts) -> Option<String> {
+        stored.retention.must_not_be_deleted(facts.job, "the item").ok()?;
         if self.0.as_ref().is_none_or(|(job, _)| *job != facts.job) {
-            self.0 = Some((facts.job, jobs::flow(node, facts.job).await.ok()?));
+            self.0 = Some((facts.job, jobs::flow(stored, facts.job).await.ok()?));
         }
         let stage = self.0.as_ref()?.1.as_ref().and_then(|flow| flow.stage_of(facts.task));
         let Some(items) = stage.and_then(|(_, stage)| stage.items) else {
@@ -28,10 +28,10 @@ impl TaskItems {
             Items::Numbers(first) => Some(first.saturating_add(position.into()).to_string()),
             listed => {
                 let list = listed.list()?;
-                if !node.items.has(&list.digest) {
-                    node.blobs.load_own_copy(&list.digest).await.ok()?;
+                if !stored.items.has(&list.digest) {
+                    stored.blobs.load_own_copy(&list.digest).await.ok()?;
                 }
-                Some(node.items.item(&node.blobs.local, list, position).await.ok()?.text)
+                Some(stored.items.item(&stored.blobs.local, list, position).await.ok()?.text)
             }
         }
     }

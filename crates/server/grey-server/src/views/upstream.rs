@@ -7,7 +7,7 @@ use grey_core::{InputRole, JobId, Stage, TaskId, TaskRange, TaskSpec};
 
 use super::jobs::flow;
 use super::task_facts::facts;
-use crate::node::Node;
+use crate::node::StoredWork;
 use crate::task_ranges::disjoint;
 
 /// The most steps whose own sources are followed. Each needs the record of its job.
@@ -31,8 +31,12 @@ fn sources(stage: &Stage, spec: &TaskSpec, tasks: TaskRange) -> Vec<TaskRange> {
 }
 
 /// Ascending ranges, all before the job's first task.
-pub(super) async fn of_job(node: &Node, job: JobId, first_own: TaskId) -> Result<Vec<TaskRange>, Problem> {
-    let stages = flow(node, job).await?.map(|flow| flow.stages).unwrap_or_default();
+pub(super) async fn of_job(
+    stored: &StoredWork,
+    job: JobId,
+    first_own: TaskId,
+) -> Result<Vec<TaskRange>, Problem> {
+    let stages = flow(stored, job).await?.map(|flow| flow.stages).unwrap_or_default();
     let named = stages.iter().flat_map(|stage| &stage.inputs).flat_map(|input| &input.tasks);
     let mut found = disjoint(named.copied().filter(|range| range.first < first_own));
     let (mut followed, mut next) = (BTreeSet::new(), 0);
@@ -41,13 +45,13 @@ pub(super) async fn of_job(node: &Node, job: JobId, first_own: TaskId) -> Result
         if range.count == 0 || !followed.insert((range.first, range.count)) {
             continue;
         }
-        let facts = match facts(node, range.first).await {
+        let facts = match facts(stored, range.first).await {
             Err(problem) if matches!(problem.code, ErrorCode::NotRetained | ErrorCode::NotFound) => continue,
             facts => facts?,
         };
         let end = facts.group.end().min(range.end());
         found.extend(TaskRange::between(end, range.end()));
-        if let Some((flow, tasks)) = flow(node, facts.job).await?.zip(TaskRange::between(range.first, end))
+        if let Some((flow, tasks)) = flow(stored, facts.job).await?.zip(TaskRange::between(range.first, end))
             && let Some((_, stage)) = flow.stage_of(range.first)
         {
             found.extend(sources(stage, &facts.spec, tasks));

@@ -10,7 +10,7 @@ use grey_machine::restrictions::Restrictions;
 use grey_node::attempts::room_wait::is_waiting_for_room;
 
 use super::{placement, quota};
-use crate::node::Node;
+use crate::node::StoredWork;
 
 /// A worker keeps the shim of its earlier version, and so its abilities, while that shim holds tasks.
 const UPGRADE: &str =
@@ -449,8 +449,8 @@ fn beyond_every_worker(state: &State, needs: &Resources) -> String {
 }
 
 /// Why a task on a worker may not go on. A server knows only its own disk, which a local cluster shares with its worker.
-pub(crate) fn disk_reason(node: &Node) -> Option<String> {
-    let is_full = is_waiting_for_room() || node.disk.refusal().is_some();
+pub(crate) fn disk_reason(stored: &StoredWork) -> Option<String> {
+    let is_full = is_waiting_for_room() || stored.disk.refusal().is_some();
     is_full
         .then(|| "the cluster's disk is nearly full, so large inputs and outputs wait for space".to_owned())
 }

@@ -4,15 +4,19 @@ use grey_api::{JobStatus, Problem, WebhookStatus};
 use grey_core::{JobId, WebhookRow, WebhookState};
 
 use super::jobs;
-use crate::node::Node;
+use crate::node::StoredWork;
 
 /// The delivery of a job's webhook, if it has one.
-pub async fn of_job(node: &Node, id: JobId, job: &JobStatus) -> Result<Option<WebhookStatus>, Problem> {
+pub async fn of_job(
+    stored: &StoredWork,
+    id: JobId,
+    job: &JobStatus,
+) -> Result<Option<WebhookStatus>, Problem> {
     let read = move |replica: &grey_replica::Replica| replica.state().webhook(id).cloned();
-    if let Some(row) = node.control.read_linearizable(read).await? {
+    if let Some(row) = stored.live.control.read_linearizable(read).await? {
         return Ok(Some(shown(&row)));
     }
-    let (_, groups) = jobs::groups(node, id).await?;
+    let (_, groups) = jobs::groups(stored, id).await?;
     let webhook = groups.first().and_then(|(_, spec)| spec.job_settings().webhook);
     Ok(webhook.map(|webhook| WebhookStatus {
         host: webhook.host(),

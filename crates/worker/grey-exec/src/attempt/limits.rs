@@ -3,10 +3,10 @@
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use grey_core::{Outcome, Resources, TaskLimits, TaskSpec};
+use parking_lot::Mutex;
 
 use crate::cgroup::{Caps, Counters, Group, GroupUsage, Groups};
 use crate::directory::disk_use::{DEPTH, DiskUse, measure};
@@ -263,7 +263,7 @@ mod tests {
             let turn = Mutex::new(());
             let (found, _) = measure_in_turn(&turn, is_large, |most| match depth > most {
                 true => Ok(DiskUse::TooDeep),
-                false => Err(io::Error::other(turn.try_lock().is_err().to_string())),
+                false => Err(io::Error::other(turn.try_lock().is_none().to_string())),
             });
             assert_eq!(found.unwrap_err().to_string(), has_turn.to_string());
         }

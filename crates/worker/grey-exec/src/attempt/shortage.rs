@@ -1,9 +1,9 @@
 //! Temporary shortages of the machine. An attempt waits for a missing resource instead of failing.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
@@ -59,7 +59,7 @@ pub(crate) struct Shortages(Mutex<Option<Instant>>);
 impl Shortages {
     /// Logs a shortage that delays an attempt.
     pub(crate) fn note(&self, error: &io::Error) {
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut said = self.0.lock();
         if said.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
             *said = Some(Instant::now());
             tracing::warn!(%error, "tasks wait to start or to store their output, because this machine lacks a resource");

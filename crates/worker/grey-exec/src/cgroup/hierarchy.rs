@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use grey_core::LimitsObstacle;
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal};
 
@@ -172,7 +172,7 @@ impl Hierarchy {
 
     /// Gives a group time on busy CPUs in proportion to what its task has reserved.
     pub(crate) fn weigh(&self, group: u64, reserved_millicores: u64) -> io::Result<()> {
-        let mut weights = self.weights.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut weights = self.weights.lock();
         if weights.get(&group) != Some(&reserved_millicores) {
             self.write_weight(&self.file(group, quota_of, ""), reserved_millicores)?;
             weights.insert(group, reserved_millicores);
@@ -230,8 +230,8 @@ impl Hierarchy {
             .transpose()
     }
 
-    fn peaks(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, File>> {
-        self.peaks.lock().unwrap_or_else(PoisonError::into_inner)
+    fn peaks(&self) -> parking_lot::MutexGuard<'_, BTreeMap<u64, File>> {
+        self.peaks.lock()
     }
 
     /// Forgets the highest memory. Returns false if the kernel cannot, as before Linux 6.12 in version 2.
@@ -287,7 +287,7 @@ impl Hierarchy {
 
     pub(crate) fn remove(&self, group: u64) -> io::Result<()> {
         self.peaks().remove(&group);
-        self.weights.lock().unwrap_or_else(PoisonError::into_inner).remove(&group);
+        self.weights.lock().remove(&group);
         for directory in self.directories() {
             optional(std::fs::remove_dir(directory.join(group.to_string())))?;
         }

@@ -9,7 +9,6 @@ pub(crate) mod ownership;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use find::Found;
@@ -18,6 +17,7 @@ use grey_core::LimitsObstacle;
 use grey_proof::Digest;
 use hierarchy::Hierarchy;
 pub(crate) use hierarchy::PROCESSES;
+use parking_lot::{Mutex, MutexGuard};
 
 use grey_machine::restrictions::Restrictions;
 
@@ -123,7 +123,7 @@ impl Groups {
 
     fn pool(&self) -> MutexGuard<'_, Pool> {
         // No code panics between two changes that belong together.
-        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pool.lock()
     }
 
     /// The directories of the worker's group.

@@ -11,11 +11,12 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_core::{AttemptId, Epoch, TaskId};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{AtFlags, Dir, FlockOperation, Mode, OFlags, RenameFlags};
 use rustix::io::Errno;
 use spare::{Spares, is_as_made, take_back};
@@ -429,7 +430,7 @@ impl WorkDirectory {
     }
 
     fn postponed(&self) -> MutexGuard<'_, BTreeSet<CString>> {
-        self.postponed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.postponed.lock()
     }
 
     /// Sets a directory aside, and returns its number.

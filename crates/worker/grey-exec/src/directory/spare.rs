@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use grey_core::AttemptId;
 use grey_core::limits::WORKER_SLOTS;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{AtFlags, IFlags, Mode, RawDir};
 use rustix::io::Errno;
 
@@ -48,7 +49,7 @@ pub(crate) struct Spares(Mutex<Pool>);
 impl Spares {
     fn pool(&self) -> MutexGuard<'_, Pool> {
         // No code panics between two changes that belong together.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Takes the latest spare directory of the owner.

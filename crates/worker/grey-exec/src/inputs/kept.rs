@@ -5,11 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_core::{AttemptId, UnixUser};
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::inventory::Inventory;
 use crate::directory::WorkDirectory;
@@ -84,7 +85,7 @@ pub(super) fn is_worth_keeping(inventory: &Inventory) -> bool {
 
 impl KeptTrees {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Moves the most similar tree of an owner into an empty directory, and returns its inventory.

@@ -1,9 +1,10 @@
 //! The entries of packs without their content. With them, a pack is hashed once, and read only if a file is written.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use grey_directory::{Blob, DirectoryError, Entry, Kind, Pack, entries_of};
+use parking_lot::Mutex;
 
 /// The memory for all listings: enough for about a million files.
 const MAX_BYTES: usize = 96 << 20;
@@ -59,12 +60,12 @@ pub(super) struct Listings(Mutex<Known>);
 
 impl Listings {
     pub(super) fn get(&self, pack: &Blob) -> Option<Arc<Listing>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).by_pack.get(pack).cloned()
+        self.0.lock().by_pack.get(pack).cloned()
     }
 
     pub(super) fn add(&self, pack: Blob, listing: Listing) -> Arc<Listing> {
         let listing = Arc::new(listing);
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if let Some(earlier) = known.by_pack.get(&pack) {
             return earlier.clone();
         }

@@ -13,7 +13,7 @@ mod times;
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use grey_agent::Execution;
 use grey_core::{AttemptId, DirectoryReference, InputDirectory, TaskSpec, UnixUser};
@@ -23,6 +23,7 @@ use grey_image_manifest::layer::PROJECT_DIRECTORY;
 use kept::{KeptTrees, Owner, Sketch, Tree};
 use listing::{Listing, Listings};
 use overlay::{Layers, Links};
+use parking_lot::Mutex;
 use placer::{Content, Placer, Source};
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid};
 use stored::StoredBlobs;
@@ -313,7 +314,7 @@ impl Inputs {
         index: &Index,
         place: &mut dyn FnMut(&Entry<'_>, Source<'_, '_>) -> Result<(), NotPlaced>,
     ) -> Result<(), NotPlaced> {
-        let checked = || self.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        let checked = || self.checked.lock();
         let (content, refused) = (directory.content, refused(directory));
         // Proofs name the directory by this digest, and only its sender has computed it so far.
         let mut merkle = (!checked().contains(&content)).then(Merkle::default);

@@ -11,12 +11,13 @@ use std::io::{self, Read};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use grey_agent::{Execution, InputStore};
 use grey_core::AttemptId;
 use grey_directory::Blob;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{CWD, Mode, OFlags, XattrFlags};
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MountPropagationFlags, MoveMountFlags, fsconfig_create,
@@ -53,7 +54,7 @@ pub(super) struct Links(Mutex<BTreeMap<AttemptId, Vec<Link>>>);
 
 impl Links {
     fn by_attempt(&self) -> MutexGuard<'_, BTreeMap<AttemptId, Vec<Link>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn add(&self, execution: &Execution, digest: Digest, name: &Path) -> io::Result<()> {

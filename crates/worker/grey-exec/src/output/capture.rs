@@ -7,11 +7,12 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use grey_agent::{Captured, Tail};
 use grey_core::limits::INLINE_OUTPUT_BYTES;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
@@ -39,8 +40,7 @@ struct State {
 
 impl Brought {
     fn state(&self) -> MutexGuard<'_, State> {
-        // No code panics between two changes that belong together, so a poisoned state is whole.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Marks the end of the stream.

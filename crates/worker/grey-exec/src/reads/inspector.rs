@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::OsStr;
 use std::io::{self, Read};
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use grey_core::{Content, Reads};
 use grey_files::{Stamp, read_stamped};
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::notes::{self, Note};
 use super::sight::Sight;
@@ -46,7 +46,7 @@ pub(crate) struct Inspector(Mutex<HashMap<Vec<u8>, Digest>>);
 
 impl Inspector {
     fn digests(&self) -> MutexGuard<'_, HashMap<Vec<u8>, Digest>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The digest of a file while it has this stamp, and whether the stamp is reliable.

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use grey_core::{ATTEMPT_USERS, FullObstacle, UnixUser};
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::aliases::Aliases;
 use super::network::loopback::LoopbackNetwork;
@@ -80,7 +81,7 @@ impl Confiner {
 
     fn pool(&self) -> MutexGuard<'_, Pool> {
         // No code panics between two changes that belong together.
-        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pool.lock()
     }
 
     /// Whether tasks can have another user than Grey.

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_core::UnixUser;
+use parking_lot::Mutex;
 use rustix::process::Gid;
 
 use super::Reserved;
@@ -131,7 +131,7 @@ impl Separator {
 
     /// The paths to hide from the tasks of a tenant.
     fn private_paths(&self, tenant: &str) -> io::Result<Vec<PathBuf>> {
-        let mut last = self.last_search.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_search.lock();
         let search = match last.take() {
             Some(search) if search.time.elapsed() < SEARCH_INTERVAL => last.insert(search),
             _ => last.insert(self.search()?),

@@ -2,9 +2,9 @@
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
 
 use crate::os::clock::timespec;
@@ -44,7 +44,7 @@ impl Mailbox {
 
     /// Reports that the program runs under a guard.
     pub(crate) fn started(&self, guard: Option<OwnedFd>) {
-        *self.guard.lock().unwrap_or_else(PoisonError::into_inner) = guard;
+        *self.guard.lock() = guard;
         self.change(|news| news.is_started = true);
     }
 
@@ -56,15 +56,14 @@ impl Mailbox {
     }
 
     fn change(&self, change: impl FnOnce(&mut News)) {
-        // No code panics between two changes that belong together, so poisoned news are whole.
-        change(&mut self.news.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.news.lock());
         // A full counter wakes the reader, too.
         let _ = rustix::io::write(&self.wake, &1u64.to_ne_bytes());
     }
 
     /// Waits at most `patience` for the end of the guard. In a namespace, all other processes end with it.
     pub(crate) fn wait_for_guard(&self, patience: Duration) {
-        let guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner);
+        let guard = self.guard.lock();
         if let Some(guard) = &*guard {
             let patience = timespec(u64::try_from(patience.as_nanos()).unwrap_or(u64::MAX));
             let _ = poll(&mut [PollFd::new(guard, PollFlags::IN)], Some(&patience));
@@ -73,14 +72,14 @@ impl Mailbox {
 
     /// The id of the guard's process, once the program runs. Does not wait for [`Mailbox::wait_for_guard`].
     pub(crate) fn guard_pid(&self) -> Option<i32> {
-        let guard = self.guard.try_lock().ok()?;
+        let guard = self.guard.try_lock()?;
         let facts =
             std::fs::read_to_string(format!("/proc/self/fdinfo/{}", guard.as_ref()?.as_raw_fd())).ok()?;
         facts.lines().find_map(|line| line.strip_prefix("Pid:")?.trim().parse().ok())
     }
 
     pub(crate) fn is_over(&self) -> bool {
-        self.news.lock().unwrap_or_else(PoisonError::into_inner).ending.is_some()
+        self.news.lock().ending.is_some()
     }
 
     /// Becomes readable with news.
@@ -93,6 +92,6 @@ impl Mailbox {
         let mut counter = [0; 8];
         // An error means that there are no further news.
         let _ = rustix::io::read(&self.wake, &mut counter);
-        *self.news.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.news.lock()
     }
 }

@@ -11,13 +11,14 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use connection::{Connection, Found, Outgoing};
 use grey_core::{AttemptId, Tolerance};
 use mailbox::Mailbox;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::sockopt::socket_peercred;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
@@ -136,7 +137,7 @@ impl ShimClient {
     }
 
     fn added_tags(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.added_tags.lock().unwrap_or_else(PoisonError::into_inner)
+        self.added_tags.lock()
     }
 
     /// The binary of the shim.
@@ -145,7 +146,7 @@ impl ShimClient {
     }
 
     fn current(&self) -> MutexGuard<'_, Option<Connection>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 
     fn connection(&self) -> io::Result<Connection> {
@@ -153,7 +154,7 @@ impl ShimClient {
         if let Some(connection) = usable() {
             return Ok(connection);
         }
-        let _starting = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _starting = self.starting.lock();
         // Another thread may have started one meanwhile.
         if let Some(connection) = usable() {
             return Ok(connection);

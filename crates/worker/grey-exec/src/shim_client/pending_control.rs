@@ -1,10 +1,10 @@
 //! Stop requests and timeout changes of an attempt, also before the shim has it.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use grey_agent::StopReason;
 use grey_core::AttemptId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::ShimClient;
 use crate::protocol::message::{Halted, ToShim};
@@ -42,8 +42,7 @@ impl PendingControl {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // No code panics between two changes that belong together, so a poisoned state is whole.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Sends the attempt to the shim with its current timeout in milliseconds, unless a stop was requested.

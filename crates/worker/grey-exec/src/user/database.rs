@@ -7,10 +7,11 @@ use std::collections::HashMap;
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use grey_core::{RunAs, UnixUser};
+use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::process::Gid;
@@ -90,13 +91,13 @@ impl Accounts {
     /// Blocks the thread, for at most twice `ANSWER_TIMEOUT`.
     pub(crate) fn find(&self, user: &RunAs) -> Found {
         let slot = {
-            let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slots = self.0.lock();
             if slots.len() >= MAX_ACCOUNTS {
                 slots.clear();
             }
             slots.entry((user.name.clone(), user.uid)).or_default().clone()
         };
-        let mut known = slot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = slot.lock();
         if let Some((found, _)) = known.as_ref().filter(|(_, expiry)| Instant::now() < *expiry) {
             return found.clone();
         }

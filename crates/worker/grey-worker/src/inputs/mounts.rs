@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use grey_agent::SharedDirectory;
@@ -14,6 +14,7 @@ use grey_exec::Aliases;
 use grey_node::config::MountConfig;
 use grey_node::error::{GatherError, NodeError};
 use grey_node::spawn::spawn;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxAttributes, StatxFlags};
 
 /// The interval between 2 looks at a directory.
@@ -79,7 +80,7 @@ fn look(path: &Path, data_dir: &Path, before: Option<&Directory>) -> Result<Dire
 
 impl Watched {
     fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 
     /// The directory, if it has answered lately.
@@ -161,7 +162,7 @@ impl Mounts {
         let begun = Instant::now();
         for watched in &mounts {
             let left = START_TIMEOUT.saturating_sub(begun.elapsed());
-            drop(watched.looked.wait_timeout_while(watched.seen(), left, |seen| seen.looked_at.is_none()));
+            watched.looked.wait_while_for(&mut watched.seen(), |seen| seen.looked_at.is_none(), left);
         }
         Ok(Mounts(mounts))
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use grey_agent::{Execution, ShownLayer, ShownTree, Surroundings};
@@ -13,6 +13,7 @@ use grey_node::blobs::Blobs;
 use grey_node::error::{GatherError, NodeError};
 use grey_node::spawn::spawn_blocking;
 use grey_proof::{Digest, DigestBuilder};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Inputs;
 use super::store::Check;
@@ -171,7 +172,7 @@ impl Trees {
 
     /// The lock of an archive.
     fn only(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
-        let mut unpacking = self.unpacking.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unpacking = self.unpacking.lock();
         unpacking.retain(|_, lock| lock.strong_count() > 0);
         let lock = unpacking.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
         unpacking.insert(digest, Arc::downgrade(&lock));
@@ -252,7 +253,7 @@ impl Trees {
     }
 
     fn checked_until(&self) -> MutexGuard<'_, BTreeMap<(Digest, String), Instant>> {
-        self.checked_until.lock().unwrap_or_else(PoisonError::into_inner)
+        self.checked_until.lock()
     }
 
     fn was_just_checked(&self, tree: &Tree, job: &str) -> bool {

@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use action::{Action, Local, Versions, content_of};
@@ -24,6 +23,7 @@ use grey_inputs::{Originals, PathContent};
 use grey_proof::Digest;
 pub use handover::{Handover, StoredContent};
 use history::History;
+use parking_lot::{Mutex, MutexGuard};
 pub use report::{CONFLICT, listed};
 
 use super::local_files::{Part, directory_of, write_link};
@@ -112,7 +112,7 @@ impl Landing {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The time of the oldest file that a task has written. So `make` finds it newer than the inputs, and older than an

@@ -116,8 +116,6 @@ pub struct Prepared {
     pub schedule: Option<ScheduleSettings>,
     /// Whether results arrive under the names of stages.
     pub results_by_stage: bool,
-    /// Whether the cache is `strict` where it is only switched on.
-    pub strict_cache: bool,
 }
 
 /// Whether two names differ in accents only: `ä` is one character or two.
@@ -217,7 +215,6 @@ impl<'a> Builder<'a> {
 
     fn add(&mut self, mut job: Job) {
         self.is_version_2 = job.version >= Some(2);
-        self.prepared.strict_cache = self.is_version_2;
         self.prepared.results_by_stage = job.results_by_stage.unwrap_or(self.is_version_2);
         if let Some(cache) = job.cache {
             job.defaults.entry("cache").or_insert(cache);
@@ -393,9 +390,6 @@ impl<'a> Builder<'a> {
         };
         notes.extend(items::variable_in_value(&task.env).filter(|note| !notes.contains(note)));
         notes.extend(items::missing_directory(&task, self.format).filter(|note| !notes.contains(note)));
-        if self.prepared.strict_cache && task.cache.as_deref() == Some("on") {
-            task.cache = Some("strict".to_owned());
-        }
         self.prepared.inputs.absorb(&mut inputs);
         if let Some(each) = entry.each {
             let has_inputs = !entry.inputs.is_empty() || !task.directories.is_empty();

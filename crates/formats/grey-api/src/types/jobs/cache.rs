@@ -39,7 +39,8 @@ pub struct JobCache {
     pub not_cached: u64,
     /// The first of them for up to 3 different reasons, each with its reason.
     pub reasons: BTreeMap<String, String>,
-    /// A cache hit whose reads were never watched. If all tasks were hits, up to 1,000 of each array are checked.
+    /// A cache hit whose reads were never watched, which only the jobs of earlier releases have. If all tasks were
+    /// hits, up to 1,000 of each array are checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unwatched_hit: Option<String>,
     /// Whether the job has more tasks than the server could read in time.

@@ -2,11 +2,12 @@
 //! no second copy. Until one reads well, clients send its file again, and readers prefer other copies.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::{TryStreamExt, future};
 use grey_api::health::Condition;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{BlobCopy, Bucket};
 use crate::spawn::spawn_future;
@@ -27,7 +28,7 @@ pub(super) struct Damage {
 
 impl Damage {
     fn copies(&self) -> MutexGuard<'_, BTreeMap<BlobCopy, Option<Raised>>> {
-        self.copies.lock().unwrap_or_else(PoisonError::into_inner)
+        self.copies.lock()
     }
 
     pub(super) fn has(&self, copy: &BlobCopy) -> bool {

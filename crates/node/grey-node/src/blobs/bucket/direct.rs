@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use grey_core::TaskId;
 use grey_io::backoff::Backoff;
 use grey_proof::Digest;
 use grey_wire::{PartAddress, ReadPartRequest, WritePartRequest};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{BucketError, PART_BYTES, part_bytes, part_count};
@@ -81,7 +82,7 @@ impl Default for DirectTransfers {
 
 impl DirectTransfers {
     fn relay_for_a_while(&self) -> DirectError {
-        *self.relayed_since.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.relayed_since.lock() = Some(Instant::now());
         DirectError::Relay
     }
 
@@ -89,7 +90,7 @@ impl DirectTransfers {
     fn cut_off(&self, client: Arc<PartClient>, url: String, reason: &PartError) -> DirectError {
         if !self.is_cut_off.swap(true, Ordering::Relaxed) {
             tracing::warn!(%reason, "a transfer with the bucket fails on this worker; a server relays the file");
-            let interval = self.probe_intervals.lock().unwrap_or_else(PoisonError::into_inner).next_wait();
+            let interval = self.probe_intervals.lock().next_wait();
             let is_cut_off = self.is_cut_off.clone();
             spawn_future(async move {
                 tokio::time::sleep(interval).await;
@@ -112,7 +113,7 @@ impl DirectTransfers {
         &self,
         asking: impl Future<Output = Option<PartAddress>>,
     ) -> Result<PartAddress, DirectError> {
-        let since = *self.relayed_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = *self.relayed_since.lock();
         if since.is_some_and(|since| since.elapsed() < RELAY_TIME) {
             return Err(DirectError::Relay);
         }
@@ -169,7 +170,7 @@ impl DirectTransfers {
             };
             let error = match exchanged {
                 Ok(read) => {
-                    self.probe_intervals.lock().unwrap_or_else(PoisonError::into_inner).reset();
+                    self.probe_intervals.lock().reset();
                     return Ok(read);
                 }
                 Err(error) => error,
@@ -233,7 +234,7 @@ impl DirectTransfers {
     }
 
     fn sent(&self) -> MutexGuard<'_, BTreeMap<(TaskId, Digest), u64>> {
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sent.lock()
     }
 
     fn note_sent(&self, output: (TaskId, Digest), parts: u64) {

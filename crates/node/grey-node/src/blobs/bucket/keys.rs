@@ -1,13 +1,14 @@
 //! The keys with which a server signs, and their renewal.
 
 use core::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::refusal::{BucketError, store_error};
 use crate::spawn::{spawn_blocking, spawn_future};
@@ -87,7 +88,7 @@ impl Keys {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Makes the next request ask the source again.
@@ -167,7 +168,7 @@ mod tests {
     async fn keys_are_renewed_at_half_of_their_lifetime_and_outlast_a_bad_renewal() {
         let (ids, lifetime) = (Mutex::new(vec!["third", "line\nend", "first"]), Duration::from_secs(3_600));
         let keys = Keys::new(KeySource(Arc::new(move || {
-            let key_id = ids.lock().unwrap().pop().unwrap().to_owned();
+            let key_id = ids.lock().pop().unwrap().to_owned();
             let credential = Arc::new(AwsCredential { key_id, secret_key: String::new(), token: None });
             async move { Ok(BucketKeys { credential, lifetime: Some(lifetime) }) }.boxed()
         })));

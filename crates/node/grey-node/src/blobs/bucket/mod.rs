@@ -17,7 +17,7 @@ mod sweep;
 mod uploads;
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -31,6 +31,7 @@ pub use layout::Sender;
 pub(crate) use layout::{BlobCopy, PART_BYTES, part_bytes, part_count};
 use object_store::path::Path;
 use object_store::{ObjectMeta, PutPayload};
+use parking_lot::{Mutex, MutexGuard};
 pub use place::{check_place, record_place, until_another_has_a_bucket};
 pub(crate) use refusal::BucketError;
 pub(crate) use requests::RequestCounts;
@@ -130,7 +131,7 @@ impl Bucket {
     }
 
     fn promises(&self) -> MutexGuard<'_, Promises> {
-        self.promises.lock().unwrap_or_else(PoisonError::into_inner)
+        self.promises.lock()
     }
 
     async fn turn(&self, digest: &Digest) -> tokio::sync::MutexGuard<'_, ()> {

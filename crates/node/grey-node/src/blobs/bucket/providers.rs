@@ -175,7 +175,7 @@ impl KeySource {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     use object_store::client::HttpRequestBody;
 
@@ -195,8 +195,7 @@ mod tests {
         let noted = last.clone();
         let answer = async move |uri: hyper::Uri, headers: hyper::HeaderMap| {
             let token = headers.get(AUTHORIZATION).or(headers.get("x-aws-ec2-metadata-token"));
-            *noted.lock().unwrap() =
-                format!("{uri} {}", token.map_or("none", |token| token.to_str().unwrap()));
+            *noted.lock() = format!("{uri} {}", token.map_or("none", |token| token.to_str().unwrap()));
             match uri.path() {
                 "/sts" => XML,
                 "/latest/api/token" => "session",
@@ -241,7 +240,7 @@ mod tests {
             for token in ["first", "second"] {
                 std::fs::write(path, format!("{token}\n")).unwrap();
                 assert_eq!((source.0)().await.unwrap().credential.key_id, "id");
-                let last = core::mem::take(&mut *last.lock().unwrap());
+                let last = core::mem::take(&mut *last.lock());
                 assert!(last.contains(&request.replace("FILE", token)), "{last}");
             }
         }
@@ -260,6 +259,6 @@ mod tests {
         let client = HttpClient::new(reqwest::Client::new());
         let client = ProviderClient { client, url: other.parse().unwrap(), token_file: None, token: None };
         assert!(client.call(hyper::Request::get(url).body(HttpRequestBody::empty()).unwrap()).await.is_err());
-        assert_eq!(*last.lock().unwrap(), "");
+        assert_eq!(*last.lock(), "");
     }
 }

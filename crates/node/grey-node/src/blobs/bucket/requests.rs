@@ -2,7 +2,7 @@
 //! failure during an outage.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream;
@@ -12,6 +12,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
     HttpService,
 };
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::keys::Keys;
@@ -40,7 +41,7 @@ impl Default for RequestCounts {
 
 impl RequestCounts {
     pub(crate) fn all(&self) -> BTreeMap<[&'static str; 2], u64> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 
@@ -59,7 +60,7 @@ impl Counted<'_> {
 
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
-        let mut counts = self.counts.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.0.lock();
         *counts.entry([self.operation, self.outcome]).or_default() += 1;
     }
 }

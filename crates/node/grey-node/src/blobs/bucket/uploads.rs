@@ -2,12 +2,12 @@
 //! Otherwise a tenant could claim content of which it knows only the digest, and get it from a worker's cache.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::TryStreamExt;
 use grey_blob::hashed;
 use grey_proof::StreamDigest;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::layout::PARTS;
 use super::{BlobCopy, Bucket, BucketError, Sender, part_bytes, part_count};
@@ -30,7 +30,7 @@ pub(super) struct Uploads(Mutex<BTreeMap<BlobCopy, Checked>>);
 
 impl Uploads {
     fn locked(&self) -> MutexGuard<'_, BTreeMap<BlobCopy, Checked>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn keep(&self, copy: BlobCopy, checked: Checked) {

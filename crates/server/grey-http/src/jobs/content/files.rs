@@ -10,7 +10,7 @@ use grey_node::blobs::item_lists;
 use grey_node::spawn::spawn_blocking;
 use grey_proof::Digest;
 use grey_server::auth::blob_access::{Basis, OPERATORS};
-use grey_server::node::Node;
+use grey_server::node::StoredWork;
 
 /// The most inputs, and the most outputs, that a deletion names. The state knows by itself which others a tenant can read.
 const MAX_FILES: usize = 20_480;
@@ -54,13 +54,13 @@ impl Files {
     }
 
     /// Adds the files of the lists. A deletion must also work if a list has expired, or the disk is full.
-    pub(super) async fn with_listed(mut self, node: &Node) -> Result<Files, Problem> {
+    pub(super) async fn with_listed(mut self, stored: &StoredWork) -> Result<Files, Problem> {
         let mut paths = Vec::new();
         for list in core::mem::take(&mut self.lists) {
-            if node.blobs.load_own_copy(&list).await.is_err_and(|error| !error.is_absent()) {
+            if stored.blobs.load_own_copy(&list).await.is_err_and(|error| !error.is_absent()) {
                 break;
             }
-            paths.push(node.blobs.local.path_of(&list));
+            paths.push(stored.blobs.local.path_of(&list));
         }
         let read = spawn_blocking(move || {
             paths.iter().for_each(|path| drop(item_lists::files(path, |file| self.add(file))));
@@ -77,27 +77,30 @@ impl Files {
 /// Drops the leader's claims to the files of a job, and returns the files for its deletion. Claims whose rows stay,
 /// because other jobs have the same files, are learnt again.
 pub(super) fn forget(
-    node: &Node,
+    stored: &StoredWork,
     (tenant, job): (TenantId, JobId),
     (named, inputs, mut outputs): (&JobInputs, Files, Files),
     times: RemovalTimes,
 ) -> DeletedFiles {
     for (digest, claim) in
-        node.claims.take(tenant, |claim| claim.basis != Basis::Row && claim.payer == Some(job))
+        stored.claims.take(tenant, |claim| claim.basis != Basis::Row && claim.payer == Some(job))
     {
         outputs.add(BlobReference { digest, size_bytes: claim.size_bytes });
     }
-    node.claims.expire_rows(tenant);
+    stored.claims.expire_rows(tenant);
     let (inputs, mut outputs) = (inputs.digests(), outputs.digests());
     for digest in named.blobs().map(|blob| blob.digest).chain(inputs.iter().copied()) {
-        if node.claims.get(tenant, &digest).is_some_and(|claim| claim.basis != Basis::Row) {
-            node.claims.forget(tenant, &digest);
+        if stored.claims.get(tenant, &digest).is_some_and(|claim| claim.basis != Basis::Row) {
+            stored.claims.forget(tenant, &digest);
         }
-        node.claims.forget(OPERATORS, &digest);
+        stored.claims.forget(OPERATORS, &digest);
     }
     // An upload, or a file of another job, may only have the same content.
     let is_claimed = |owner, digest: &Digest| {
-        node.claims.get(owner, digest).is_some_and(|claim| matches!(claim.basis, Basis::Pool | Basis::Memory))
+        stored
+            .claims
+            .get(owner, digest)
+            .is_some_and(|claim| matches!(claim.basis, Basis::Pool | Basis::Memory))
     };
     outputs.retain(|digest| !is_claimed(tenant, digest) && !is_claimed(OPERATORS, digest));
     DeletedFiles { times, inputs, outputs }

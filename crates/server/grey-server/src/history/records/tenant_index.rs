@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::PoisonError;
 
 use grey_core::{JobId, JobInfo, JobRecord, TenantId};
 use grey_disk::StoreError;
@@ -67,7 +66,7 @@ impl Records {
         before: JobId,
         limit: usize,
     ) -> Result<Vec<(JobId, JobRecord)>, StoreError> {
-        let mut index = self.tenant_index.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.tenant_index.lock();
         self.catch_up(&mut index)?;
         let mut found = Vec::new();
         let mut below = before.0;

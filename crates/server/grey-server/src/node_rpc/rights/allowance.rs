@@ -2,12 +2,13 @@
 //! worker share an account. When one of them leaves, the account forgets as much as that one could have uploaded.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use grey_core::{AttemptId, BlobReference, TaskId, TaskSpec};
 use grey_directory::MAX_ENTRIES;
 use grey_machine::reads::MAX_LIST_BYTES;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::holdings::{HeldAttempt, View};
 use super::refusal::Refusal;
@@ -84,7 +85,7 @@ pub(crate) struct Allowance(Arc<Mutex<Account>>);
 
 impl Allowance {
     fn account(&self) -> MutexGuard<'_, Account> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Counts a blob whose size is known.
@@ -165,7 +166,7 @@ impl Allowances {
         if !holds(worker, task) {
             return Err(task.map_or(Refusal::HoldsNothing, Refusal::NotHeld));
         }
-        let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accounts = self.0.lock();
         if accounts.all.len() > 2 * accounts.kept {
             accounts
                 .all

@@ -2,11 +2,12 @@
 //! requests that wait at the same time share 1 scan of the live tasks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_core::{AttemptId, OutputsOf, SavedState, Stage, State, TaskId, TaskSpec, WorkerId};
 use grey_proof::Digest;
+use parking_lot::Mutex;
 
 use super::refusal::Refusal;
 use crate::control_client::ControlClient;
@@ -120,7 +121,7 @@ impl Holdings {
     }
 
     fn last(&self) -> Option<(Arc<View>, Instant)> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last.lock().clone()
     }
 
     /// A view that may lack the latest entries.
@@ -147,7 +148,7 @@ impl Holdings {
         let (view, begun, took) = read.await.map_err(|problem| Refusal::Undecided(problem.detail))?;
         // A scan also seems long if the process was paused.
         *next_scan = begun + took + (took * PAUSE_FACTOR).min(VIEW_LIFETIME);
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some((view.clone(), begun));
+        *self.last.lock() = Some((view.clone(), begun));
         Ok(view)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_core::{BlobReference, DirectoryReference, Stage, TaskId, TaskSpec};
@@ -12,6 +12,7 @@ use grey_node::blobs::item_lists::{WalkError, file_of, walk};
 use grey_node::blobs::{Blobs, directories};
 use grey_node::spawn::{spawn_blocking, spawn_future};
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 use super::refusal::Refusal;
@@ -80,7 +81,7 @@ impl Listings {
     }
 
     fn slots(&self) -> MutexGuard<'_, HashMap<Key, Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     /// A listing that is in memory.

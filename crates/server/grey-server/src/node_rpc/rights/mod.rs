@@ -41,8 +41,8 @@ pub struct Rights {
 impl Rights {
     pub fn new(node: &Node, servers: Servers, questions: Arc<RemoteLogs>) -> Rights {
         Rights {
-            holdings: Holdings::new(node.control.clone()),
-            listings: Arc::new(Listings::new(node.blobs.clone(), node.gatherer())),
+            holdings: Holdings::new(node.live.control.clone()),
+            listings: Arc::new(Listings::new(node.stored.blobs.clone(), node.stored.gatherer())),
             allowances: Allowances::default(),
             uploads: Arc::default(),
             receipts: Receipts::new(node, servers),

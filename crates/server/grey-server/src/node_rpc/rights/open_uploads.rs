@@ -2,13 +2,14 @@
 //! a worker's upload count against its allowance while they wait.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use grey_blob::{BlobStore, Incoming};
 use grey_core::BlobReference;
 use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OnceCell, watch};
 
 use super::allowance::Transfer;
@@ -71,7 +72,7 @@ pub(crate) struct OpenUploads(Mutex<Table>);
 
 impl OpenUploads {
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The upload with a number. One with the number 0 ends with its call.

@@ -6,10 +6,10 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use grey_proof::Digest;
+use parking_lot::Mutex;
 
 const RECEIPT_BYTES: u64 = 32;
 /// A full file has more receipts than the largest directory has files.
@@ -46,7 +46,7 @@ impl ReceiptFiles {
         receipts: &[[u8; RECEIPT_BYTES as usize]],
         is_member: impl Fn(&Digest) -> bool,
     ) -> io::Result<()> {
-        let mut swept = self.swept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut swept = self.swept.lock();
         if swept.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL) {
             fs::create_dir_all(&self.directory)?;
             File::open(self.directory.join(".."))?.sync_all()?;

@@ -53,10 +53,10 @@ impl Receipts {
         let files = Arc::new(ReceiptFiles::new(node.data_dir.join("receipts")));
         Receipts {
             files,
-            membership: node.membership.clone(),
-            role: node.role.clone(),
+            membership: node.live.membership.clone(),
+            role: node.live.role.clone(),
             servers,
-            own: node.server,
+            own: node.live.server,
         }
     }
 

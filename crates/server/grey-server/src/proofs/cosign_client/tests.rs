@@ -159,13 +159,13 @@ fn checkpoint_is_reused_for_covered_entries_while_fresh_or_complete() {
 #[tokio::test]
 async fn concurrent_waiters_share_one_cosign_request() {
     use std::sync::atomic::{AtomicUsize, Ordering};
-    let (last, log) = (Arc::new(Last::default()), Arc::new(std::sync::Mutex::new(LogTree::default())));
-    let grow = |log: &std::sync::Mutex<LogTree>| log.lock().unwrap().append(leaf_hash(b"more"));
+    let (last, log) = (Arc::new(Last::default()), Arc::new(parking_lot::Mutex::new(LogTree::default())));
+    let grow = |log: &parking_lot::Mutex<LogTree>| log.lock().append(leaf_hash(b"more"));
     let (asked, goes_on) = (Arc::new(AtomicUsize::new(0)), Arc::new(tokio::sync::Semaphore::new(0)));
     let begin = |position: u64| {
         let (last, log, asked, goes_on) = (last.clone(), log.clone(), asked.clone(), goes_on.clone());
         async move {
-            let current = || async { Ok(log.lock().unwrap().clone()) };
+            let current = || async { Ok(log.lock().clone()) };
             let ask = |log: LogTree| async move {
                 asked.fetch_add(1, Ordering::SeqCst);
                 goes_on.acquire().await.unwrap().forget();

@@ -16,7 +16,7 @@ use super::task_facts::{TaskFacts, facts};
 use super::waiting_reason::disk_reason;
 use crate::history::records::FoundAttempt;
 use crate::history::reports::{Attempt, LastReport};
-use crate::node::Node;
+use crate::node::{LiveState, StoredWork};
 use crate::problems::unreadable;
 use crate::retention::Class;
 
@@ -24,13 +24,13 @@ use crate::retention::Class;
 const MAX_SEARCHED_ATTEMPTS: usize = 64;
 
 /// All reported attempts of a task, or an error if some may be missing.
-fn attempts(node: &Node, facts: &TaskFacts) -> Result<Vec<FoundAttempt>, Problem> {
-    let attempts = node.records.attempts(facts.task).map_err(|error| unreadable(&error))?;
+fn attempts(stored: &StoredWork, facts: &TaskFacts) -> Result<Vec<FoundAttempt>, Problem> {
+    let attempts = stored.records.attempts(facts.task).map_err(|error| unreadable(&error))?;
     // Read the horizon after the attempts, because it moves before records are removed.
-    let horizon_ms = node.records.horizons().history_ms;
+    let horizon_ms = stored.records.horizons().history_ms;
     match facts.ended_at_ms {
         Some(ended_at_ms) if ended_at_ms <= horizon_ms => {
-            Err(node.retention.not_retained(format!("task {}", facts.task), Class::History))
+            Err(stored.retention.not_retained(format!("task {}", facts.task), Class::History))
         }
         _ => Ok(attempts),
     }
@@ -38,28 +38,28 @@ fn attempts(node: &Node, facts: &TaskFacts) -> Result<Vec<FoundAttempt>, Problem
 
 /// An ended attempt and its task, or an error. Without an epoch, it is the latest attempt.
 pub async fn ended_attempt(
-    node: &Node,
+    stored: &StoredWork,
     task: TaskId,
     epoch: Option<u32>,
 ) -> Result<(TaskFacts, Attempt), Problem> {
-    accepted_attempt(node, facts(node, task).await?, epoch)
+    accepted_attempt(stored, facts(stored, task).await?, epoch)
 }
 
 /// Like [`ended_attempt`], but the attempt may be a cancelled one that has kept its files. Use it only to show files: the
 /// cluster has refused such an attempt as a result.
 pub async fn attempt_with_files(
-    node: &Node,
+    stored: &StoredWork,
     task: TaskId,
     epoch: Option<u32>,
 ) -> Result<(TaskFacts, Attempt), Problem> {
-    let facts = facts(node, task).await?;
+    let facts = facts(stored, task).await?;
     if awaits_files(&facts) && epoch.is_none_or(|epoch| epoch == facts.stopping) {
         let detail = format!("task {task} is cancelled, and its files have not arrived yet");
         return Err(Problem::new(ErrorCode::NotEnded, detail).hint("ask again when it has stopped"));
     }
-    match kept_attempt(node, &facts, &mut LastReport::default())? {
+    match kept_attempt(stored, &facts, &mut LastReport::default())? {
         Some(kept) if epoch.is_none_or(|epoch| epoch == kept.found.epoch) => Ok((facts, kept)),
-        _ => accepted_attempt(node, facts, epoch),
+        _ => accepted_attempt(stored, facts, epoch),
     }
 }
 
@@ -69,15 +69,15 @@ fn awaits_files(facts: &TaskFacts) -> bool {
 
 /// The attempt that ran when a task with `keep_on_cancel` was cancelled.
 fn kept_attempt(
-    node: &Node,
+    stored: &StoredWork,
     facts: &TaskFacts,
     reports: &mut LastReport,
 ) -> Result<Option<Attempt>, Problem> {
     if facts.spec.options.keep_on_cancel.is_none() || facts.counts.cancelled == 0 {
         return Ok(None);
     }
-    let Some(found) = stopped_attempt(node, facts.task, None)? else { return Ok(None) };
-    let attempt = reports.attempt(&node.records, found)?;
+    let Some(found) = stopped_attempt(stored, facts.task, None)? else { return Ok(None) };
+    let attempt = reports.attempt(&stored.records, found)?;
     let usage = attempt.run().and_then(|(run, offset)| run.finished.usage.get(offset as usize));
     let has_run = usage.is_some_and(|usage| usage.duration_us > 0);
     Ok((has_run && attempt.was_cancelled()).then_some(attempt))
@@ -85,18 +85,19 @@ fn kept_attempt(
 
 /// The facts about a cancelled task, if there are any.
 fn cancellation(
-    node: &Node,
+    stored: &StoredWork,
     facts: &TaskFacts,
     reports: &mut LastReport,
 ) -> Result<Option<Box<Cancellation>>, Problem> {
     let mut named = facts.spec.job_facts().cancellations.into_iter().flatten();
     let by = named.find(|one| one.tasks.contains(facts.task)).filter(|_| facts.cancelled_because.is_none());
-    let attempt = stopped_attempt(node, facts.task, None)?.map(|found| reports.attempt(&node.records, found));
+    let attempt =
+        stopped_attempt(stored, facts.task, None)?.map(|found| reports.attempt(&stored.records, found));
     let stopped = attempt.transpose()?.filter(Attempt::was_cancelled).and_then(|attempt| {
         let (run, offset) = attempt.run()?;
         let usage = run.finished.usage.get(offset as usize).filter(|usage| usage.duration_us > 0)?;
         Some(StoppedAttempt {
-            node: node.worker_name(&attempt.report.node),
+            node: stored.live.worker_name(&attempt.report.node),
             started_at_ms: usage.started_at_ms,
             duration_us: usage.duration_us,
             cpu_time_us: usage.cpu_time_us,
@@ -112,17 +113,17 @@ fn cancellation(
 }
 
 fn accepted_attempt(
-    node: &Node,
+    stored: &StoredWork,
     facts: TaskFacts,
     epoch: Option<u32>,
 ) -> Result<(TaskFacts, Attempt), Problem> {
-    let (task, attempts) = (facts.task, attempts(node, &facts)?);
+    let (task, attempts) = (facts.task, attempts(stored, &facts)?);
     let found = match epoch {
         Some(epoch) => attempts.into_iter().find(|attempt| attempt.epoch == epoch),
         None => attempts.into_iter().next_back(),
     };
     if let Some(found) = found {
-        let attempt = LastReport::default().attempt(&node.records, found)?;
+        let attempt = LastReport::default().attempt(&stored.records, found)?;
         return Ok((facts, attempt));
     }
     if let Some(live) = facts.live.as_ref().filter(|live| epoch.is_none_or(|epoch| epoch >= live.attempt)) {
@@ -139,7 +140,7 @@ fn accepted_attempt(
             format!("task {task} ended without an accepted result"),
         ));
     };
-    if epoch == 0 || epoch > task_status(node, &facts, &mut LastReport::default())?.attempt {
+    if epoch == 0 || epoch > task_status(stored, &facts, &mut LastReport::default())?.attempt {
         return Err(no_such("attempt", format!("{epoch} of task {task}")));
     }
     let detail = format!("attempt {epoch} of task {task} ended without an accepted result");
@@ -149,39 +150,44 @@ fn accepted_attempt(
 
 /// An attempt that was stopped, so that it has output and no accepted result; without an epoch, the latest.
 pub fn stopped_attempt(
-    node: &Node,
+    stored: &StoredWork,
     task: TaskId,
     epoch: Option<u32>,
 ) -> Result<Option<FoundAttempt>, Problem> {
-    let stopped = node.records.stopped_attempts(task).map_err(|error| unreadable(&error))?;
+    let stopped = stored.records.stopped_attempts(task).map_err(|error| unreadable(&error))?;
     Ok(stopped.into_iter().rfind(|attempt| epoch.is_none_or(|epoch| epoch == attempt.epoch)))
 }
 
 /// A task as the API shows it.
-pub fn task_status(node: &Node, facts: &TaskFacts, reports: &mut LastReport) -> Result<TaskStatus, Problem> {
-    Ok(status_and_attempt(node, facts, reports)?.0)
+pub fn task_status(
+    stored: &StoredWork,
+    facts: &TaskFacts,
+    reports: &mut LastReport,
+) -> Result<TaskStatus, Problem> {
+    Ok(status_and_attempt(stored, facts, reports)?.0)
 }
 
 /// A task as the API shows it, and its latest ended attempt.
 pub fn status_and_attempt(
-    node: &Node,
+    stored: &StoredWork,
     facts: &TaskFacts,
     reports: &mut LastReport,
 ) -> Result<(TaskStatus, Option<Attempt>), Problem> {
-    let attempts = attempts(node, facts)?;
-    let latest = attempts.last().map(|found| reports.attempt(&node.records, *found)).transpose()?;
-    let result = latest.as_ref().and_then(|attempt| task_result(node, facts.task, facts.job, attempt));
+    let attempts = attempts(stored, facts)?;
+    let latest = attempts.last().map(|found| reports.attempt(&stored.records, *found)).transpose()?;
+    let result =
+        latest.as_ref().and_then(|attempt| task_result(&stored.live, facts.task, facts.job, attempt));
     let live = facts.live.as_ref();
     let (state, reason, attempt) = match live {
-        Some(live) => (live.state, live.reason.clone().or_else(|| disk_reason(node)), live.attempt),
+        Some(live) => (live.state, live.reason.clone().or_else(|| disk_reason(stored)), live.attempt),
         None => {
-            let end = end_of(node, facts, &attempts, reports)?;
+            let end = end_of(stored, facts, &attempts, reports)?;
             let reported = latest.as_ref().map_or(0, |attempt| attempt.found.epoch);
             let reached = match end {
                 End::Completed | End::Failed => reported,
                 End::Lost { attempt } => attempt.max(reported + 1),
                 End::Cancelled { lost } => {
-                    let stopped = stopped_attempt(node, facts.task, None)?.map_or(0, |found| found.epoch);
+                    let stopped = stopped_attempt(stored, facts.task, None)?.map_or(0, |found| found.epoch);
                     stopped.max(reported).max(lost).max(facts.stopping)
                 }
             };
@@ -193,16 +199,16 @@ pub fn status_and_attempt(
         || facts.spec.environment.iter().find(|(name, _)| name == grey_variables::INDEX)?.1.parse().ok();
     let is_heard = state == "running" && facts.disconnected.is_none();
     let usage = is_heard
-        .then(|| node.samples.latest(AttemptId { task: facts.task, epoch: Epoch(attempt) }))
+        .then(|| stored.samples.latest(AttemptId { task: facts.task, epoch: Epoch(attempt) }))
         .flatten();
-    let kept = if state == "cancelled" { kept_attempt(node, facts, reports)? } else { None };
+    let kept = if state == "cancelled" { kept_attempt(stored, facts, reports)? } else { None };
     let status = TaskStatus {
         id: facts.task.to_string(),
         job: facts.job.to_string(),
         index: facts.index.or_else(kept_index),
         item: None,
         name: facts.spec.name.clone(),
-        tenant: node.tenant_name(facts.info.tenant),
+        tenant: stored.live.tenant_name(facts.info.tenant),
         state: state.to_owned(),
         reason,
         attempt,
@@ -212,10 +218,10 @@ pub fn status_and_attempt(
         user: facts.spec.options.run_as.as_ref().map(super::jobs::mapped_user),
         filled_command: None,
         result,
-        kept: kept.and_then(|kept| task_result(node, facts.task, facts.job, &kept)).map(Box::new),
+        kept: kept.and_then(|kept| task_result(&stored.live, facts.task, facts.job, &kept)).map(Box::new),
         awaits_files: awaits_files(facts),
         stopping: facts.is_stopping(),
-        cancellation: if state == "cancelled" { cancellation(node, facts, reports)? } else { None },
+        cancellation: if state == "cancelled" { cancellation(stored, facts, reports)? } else { None },
         verification: None,
         resources: None,
         running_ms: None,
@@ -228,13 +234,13 @@ pub fn status_and_attempt(
 }
 
 /// Describes the latest checkpoint of a task that was dropped.
-pub fn dropped_checkpoint(node: &Node, facts: &TaskFacts) -> Result<Option<String>, Problem> {
+pub fn dropped_checkpoint(stored: &StoredWork, facts: &TaskFacts) -> Result<Option<String>, Problem> {
     if facts.spec.options.resume.is_none() {
         return Ok(None);
     }
     let mut reports = LastReport::default();
-    for found in attempts(node, facts)?.into_iter().rev().take(MAX_SEARCHED_ATTEMPTS) {
-        let attempt = reports.attempt(&node.records, found)?;
+    for found in attempts(stored, facts)?.into_iter().rev().take(MAX_SEARCHED_ATTEMPTS) {
+        let attempt = reports.attempt(&stored.records, found)?;
         if let Some(message) = attempt.result().and_then(grey_core::AttemptResult::dropped_checkpoint) {
             return Ok(Some(format!("attempt {}: {message}", found.epoch)));
         }
@@ -243,14 +249,14 @@ pub fn dropped_checkpoint(node: &Node, facts: &TaskFacts) -> Result<Option<Strin
 }
 
 /// Adds the time since their start to those tasks that run.
-pub async fn add_running_times(node: &Node, tasks: &mut [TaskStatus]) -> Result<(), Problem> {
+pub async fn add_running_times(stored: &StoredWork, tasks: &mut [TaskStatus]) -> Result<(), Problem> {
     let running = tasks.iter_mut().filter(|status| status.state == "running");
     let (ids, running): (Vec<TaskId>, Vec<_>) =
         running.filter_map(|status| Some((status.id.parse::<TaskId>().ok()?, status))).unzip();
     if ids.is_empty() {
         return Ok(());
     }
-    let times = node.control.read_local(move |replica| {
+    let times = stored.live.control.read_local(move |replica| {
         let time = |task| {
             Some(replica.cluster_ms().saturating_sub(replica.state().live().get(&task)?.clock?.started_ms))
         };
@@ -258,7 +264,7 @@ pub async fn add_running_times(node: &Node, tasks: &mut [TaskStatus]) -> Result<
     });
     for (status, (task, running_ms)) in running.into_iter().zip(times.await?) {
         // Cluster time stands still while no server runs.
-        let sampled = node.samples.latest(AttemptId { task, epoch: Epoch(status.attempt) });
+        let sampled = stored.samples.latest(AttemptId { task, epoch: Epoch(status.attempt) });
         status.running_ms = running_ms.max(sampled.map(|usage| usage.age_ms));
     }
     Ok(())
@@ -269,7 +275,7 @@ fn content_status(content: &Content) -> ContentStatus {
 }
 
 /// The result of an attempt as the API shows it.
-pub fn task_result(node: &Node, task: TaskId, job: JobId, attempt: &Attempt) -> Option<TaskResult> {
+pub fn task_result(live: &LiveState, task: TaskId, job: JobId, attempt: &Attempt) -> Option<TaskResult> {
     let (run, offset) = attempt.run()?;
     let usage: &Usage = run.finished.usage.get(offset as usize)?;
     let result = &run.finished.result;
@@ -301,7 +307,7 @@ pub fn task_result(node: &Node, task: TaskId, job: JobId, attempt: &Attempt) -> 
         message,
         sandbox: result.sandbox.name().to_owned(),
         worker: attempt.report.node.to_string(),
-        node: node.worker_name(&attempt.report.node),
+        node: live.worker_name(&attempt.report.node),
         started_at_ms: usage.started_at_ms,
         duration_us: usage.duration_us,
         cpu_time_us: usage.cpu_time_us,

@@ -22,9 +22,10 @@ pub async fn search<Found: Default + Send + 'static>(
     is_wanted: fn(&TaskSpec) -> bool,
     visit: fn(&mut Found, TaskId, &TaskSpec, &Attempt),
 ) -> Result<(Found, bool), Problem> {
-    let (status, (_, groups)) = (job(node, id).await?, groups(node, id).await?);
+    let status = job(&node.stored, id).await?;
+    let (_, groups) = groups(&node.stored, id).await?;
     let most = if status.cached == Some(status.tasks.into()) { MAX_HITS_READ } else { usize::MAX };
-    let mut results = Results::new(node.records.clone());
+    let mut results = Results::new(node.stored.records.clone());
     read_history(move || {
         let (mut found, begun) = (Found::default(), Instant::now());
         for (tasks, spec) in groups.iter().filter(|(_, spec)| is_wanted(spec)) {

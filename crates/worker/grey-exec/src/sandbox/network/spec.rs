@@ -5,9 +5,10 @@
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use grey_core::{TaskNetwork, TaskSpec};
+use parking_lot::Mutex;
 
 use super::destinations::Destinations;
 use crate::encoding::{put, put_length, take, take_byte, take_list, take_u32};
@@ -59,11 +60,11 @@ impl ClusterAddresses {
         addresses.sort_unstable();
         addresses.dedup();
         addresses.truncate(CLUSTER_ADDRESSES);
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
+        *self.0.lock() = addresses;
     }
 
     fn get(&self) -> Vec<IpAddr> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 

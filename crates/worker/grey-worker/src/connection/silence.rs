@@ -3,13 +3,13 @@
 //! A server that is paused, or cut off from the network, closes no connection. The timeouts of the connection are
 //! longer than the lease, so the worker would stop its tasks although the other servers have elected a leader.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use grey_node::membership::ServerPlace;
 use grey_node::node_client::Servers;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -32,11 +32,11 @@ impl Silence {
 
     /// Notes a message of the server.
     pub(crate) fn end(&self) {
-        *self.since.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.since.lock() = Instant::now();
     }
 
     fn too_long_at(&self) -> Instant {
-        *self.since.lock().unwrap_or_else(PoisonError::into_inner) + MAX_SILENCE
+        *self.since.lock() + MAX_SILENCE
     }
 
     pub(crate) fn is_too_long(&self) -> bool {

@@ -25,10 +25,10 @@ use tokio::sync::mpsc::{Receiver, UnboundedReceiver, channel};
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::local_logs::LocalLogs;
 use super::reroute::better_connection;
 use super::server_list::{follow_servers, learn_servers};
 use super::silence::Silence;
+use crate::local_logs::LocalLogs;
 use crate::programs::{KILL_TIME, attend};
 use crate::read_check;
 
