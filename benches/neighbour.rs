@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, JobCreated, JobStatus, Trust};
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{runtime, wait_until};
 
@@ -76,9 +77,9 @@ fn main() {
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     for tenant in ["quiet", "loud"] {
-        assert_eq!(cluster.grey(&["tenant", "create", tenant]).status, 0);
+        cluster.ok(&["tenant", "create", tenant]);
     }
-    assert_eq!(cluster.grey(&["tenant", "quota", "loud", "--rate", "10"]).status, 0);
+    cluster.ok(&["tenant", "quota", "loud", "--rate", "10"]);
     let (own, other) = (client(&cluster, "quiet"), Arc::new(client(&cluster, "loud")));
     let ms = |time: Duration| time.as_secs_f64() * 1_000.0;
     let (mut medians, mut tails) = (Vec::new(), Vec::new());

@@ -4,6 +4,7 @@ mod protocol;
 
 use std::path::Path;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::bazel::{Dev, in_project};
 use grey_testkit::conda_program;
 use grey_testkit::manual::code;

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::machine::within;
 use grey_testkit::{Ran, require, wait_until};
@@ -59,7 +60,7 @@ fn worker_that_demands_full_neither_starts_nor_adopts_a_task_below_it() {
     }
     let mark = cluster.path("mark");
     let file = cluster.task_file("below", &format!("echo ran >>{}; sleep 600", mark.display()));
-    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", file.to_str().unwrap()]);
     wait_until("the task runs", || mark.exists());
     cluster.terminate("w1");
     let mut command = cluster.worker_command("w1", None);
@@ -72,7 +73,7 @@ fn worker_that_demands_full_neither_starts_nor_adopts_a_task_below_it() {
 
     let refused = cluster.grey(&["run", "--sandbox", "limits", "--", "true"]);
     assert!(refused.status == 125 && refused.errors.contains("`grey cluster isolation full`"), "{refused:?}");
-    assert_eq!(cluster.grey(&["cluster", "isolation", "full"]).status, 0);
+    cluster.ok(&["cluster", "isolation", "full"]);
     assert_eq!(cluster.grey(&["run", "--", "id", "-un"]).text, "task\n");
 }
 

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use crowd::Crowd;
 use grey_core::NEWEST_FEATURE_LEVEL;
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::{ON_SMALL_DISK, TestCluster};
 use grey_testkit::network::Network;
 use grey_testkit::switch::Weather;
@@ -145,7 +146,8 @@ impl Chaos {
     /// The term, once there is a leader.
     fn term(&self) -> u64 {
         self.a_leader();
-        let term = || self.cluster.json(&["cluster", "status"]).and_then(|status| status["term"].as_u64());
+        let term =
+            || self.cluster.try_json(&["cluster", "status"]).and_then(|status| status["term"].as_u64());
         wait_until("the term is known", || term().is_some());
         term().unwrap_or_else(|| self.term())
     }
@@ -165,7 +167,7 @@ impl Chaos {
     }
 
     fn has_newest_features(&self) -> bool {
-        let status = self.cluster.json(&["cluster", "status"]);
+        let status = self.cluster.try_json(&["cluster", "status"]);
         status.is_some_and(|status| status["feature_level"] == NEWEST_FEATURE_LEVEL)
     }
 

@@ -51,6 +51,7 @@ mod weights;
 mod worker_rights;
 mod worker_troubles;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::cluster_steps::{check_large, leader, only_task, run_large};
 use grey_testkit::metrics::{exposed, listed, scrape};
@@ -176,10 +177,10 @@ fn recover_restarts_cluster_from_one_remaining_server() {
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     run_large(&cluster);
-    let waits = cluster.json(&["submit", cluster.task_file("waits", "sleep 600").to_str().unwrap()]).unwrap();
+    let waits = cluster.json(&["submit", cluster.task_file("waits", "sleep 600").to_str().unwrap()]);
     wait_until("it runs", || {
         cluster
-            .json(&["job", "status", waits["job"].as_str().unwrap()])
+            .try_json(&["job", "status", waits["job"].as_str().unwrap()])
             .is_some_and(|job| job["counts"]["running"] == 1)
     });
     wait_until("all servers have the same state", || cluster.states_agree(3));
@@ -214,11 +215,11 @@ fn recover_restarts_cluster_from_one_remaining_server() {
     assert_eq!(cluster.rows(&["node", "list"]).len(), 1);
     // Then: acknowledged results are there, and the running task waits for a worker.
     check_large(&cluster, "again");
-    let job = cluster.json(&["job", "status", waits["job"].as_str().unwrap()]).unwrap();
+    let job = cluster.json(&["job", "status", waits["job"].as_str().unwrap()]);
     assert_eq!(job["counts"]["pending"], 1, "{job}");
-    let task = cluster.json(&["task", "status", waits["first_task"].as_str().unwrap()]).unwrap();
+    let task = cluster.json(&["task", "status", waits["first_task"].as_str().unwrap()]);
     assert_eq!(task["reason"], "no worker is registered");
-    assert_eq!(cluster.grey(&["job", "cancel", waits["job"].as_str().unwrap()]).status, 0);
+    cluster.ok(&["job", "cancel", waits["job"].as_str().unwrap()]);
     // Then: other nodes can join. An earlier server is no member.
     cluster.start_server("s3");
     cluster.start_worker("w2");
@@ -238,9 +239,8 @@ fn tenant_token_runs_tasks_on_every_server_and_lists_no_nodes() {
     let cluster = TestCluster::of_three();
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
-    assert_eq!(cluster.grey(&["tenant", "create", "ada"]).status, 0);
-    let created =
-        cluster.json(&["token", "create", "ada-token", "--role", "submitter", "--tenant", "ada"]).unwrap();
+    cluster.ok(&["tenant", "create", "ada"]);
+    let created = cluster.json(&["token", "create", "ada-token", "--role", "submitter", "--tenant", "ada"]);
     let token = created["token"].as_str().unwrap();
     for number in 1..=3 {
         let mut command = cluster.command(&["run", "--", "echo", "hers"]);
@@ -303,7 +303,7 @@ fn only_leader_exposes_cluster_metrics_and_top_shows_every_node() {
         scrape(working).contains("grey_worker_registered 1\n")
     });
 
-    let look = cluster.json(&["top"]).unwrap();
+    let look = cluster.json(&["top"]);
     let nodes = look["nodes"].as_array().unwrap().iter();
     let mut seen: Vec<(&str, Option<u64>)> =
         nodes.map(|node| (node["state"].as_str().unwrap(), node["load"]["held"].as_u64())).collect();

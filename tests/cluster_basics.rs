@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::cluster_steps::{check_large, leader, only_task, run_large};
 use grey_testkit::{Ran, finish, is_alive, kill, wait_until};
@@ -39,7 +40,7 @@ fn joined_server_has_earlier_history_and_can_replace_old_server() {
     assert!(!cluster.path("s2/entering").exists());
     wait_until("it has the file", || cluster.blobs("s2") == 1);
     // When: the only server of that time is gone permanently.
-    assert_eq!(cluster.grey(&["node", "remove", "s1"]).status, 0);
+    cluster.ok(&["node", "remove", "s1"]);
     wait_until("the other one leads", || {
         leader(&cluster).is_some_and(|name| name == "s2") && cluster.voters() == 1
     });
@@ -57,10 +58,10 @@ fn leader_kill_interrupts_no_task_and_loses_no_result() {
     run_large(&cluster);
     let go = cluster.path("go");
     let script = format!("echo begun; until test -e '{}'; do sleep 0.05; done; echo over", go.display());
-    let submitted = cluster.json(&["submit", cluster.task_file("long", &script).to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", cluster.task_file("long", &script).to_str().unwrap()]);
     let job = submitted["job"].as_str().unwrap().to_owned();
     wait_until("the task runs", || {
-        cluster.json(&["job", "status", &job]).is_some_and(|job| job["counts"]["running"] == 1)
+        cluster.try_json(&["job", "status", &job]).is_some_and(|job| job["counts"]["running"] == 1)
     });
     let killed = leader(&cluster).unwrap();
     cluster.kill_9(&killed);
@@ -96,7 +97,7 @@ fn cluster_without_majority_acknowledges_nothing_and_recovers_with_it() {
     let cluster = TestCluster::of_three();
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
-    assert_eq!(cluster.grey(&["run", "--", "true"]).status, 0);
+    cluster.ok(&["run", "--", "true"]);
     wait_until("all servers have the same state", || cluster.states_agree(3));
     cluster.kill_9("s2");
     cluster.kill_9("s3");
@@ -109,7 +110,7 @@ fn cluster_without_majority_acknowledges_nothing_and_recovers_with_it() {
         assert_eq!(waiting.try_wait().unwrap(), None, "the client has exited: {}", cluster.said("submit"));
         cluster.said("submit").contains("this server knows no leader at the moment; trying again")
     });
-    let known = cluster.json(&["cluster", "status", "--here"]).unwrap();
+    let known = cluster.json(&["cluster", "status", "--here"]);
     assert_eq!(known["jobs_submitted"], 1, "one of three applied it");
     // When: the majority is back. Then: the same client gets its job.
     cluster.start_server("s2");
@@ -136,16 +137,16 @@ fn killed_worker_tasks_run_elsewhere_and_blocked_worker_can_return() {
     wait_until("the worker is there", || cluster.workers() == 1);
     let script = "test $GREY_ATTEMPT != 1 || sleep 600";
     let submitted = cluster.json(&["submit", cluster.task_file("long", script).to_str().unwrap()]);
-    let job = submitted.unwrap()["job"].as_str().unwrap().to_owned();
+    let job = submitted["job"].as_str().unwrap().to_owned();
     wait_until("the task runs", || {
-        cluster.json(&["job", "status", &job]).is_some_and(|job| job["counts"]["running"] == 1)
+        cluster.try_json(&["job", "status", &job]).is_some_and(|job| job["counts"]["running"] == 1)
     });
     cluster.kill_9("w1");
     cluster.start_worker("w2");
     let waited = cluster.grey(&["job", "wait", &job]);
     assert_eq!(waited.status, 0, "{}", waited.errors);
     assert_eq!(only_task(&cluster, &job)["attempt"], 2);
-    assert_eq!(cluster.grey(&["node", "block", "w2"]).status, 0);
+    cluster.ok(&["node", "block", "w2"]);
     assert_eq!(cluster.node("w2").unwrap()["standing"], "blocked");
     let refused = cluster.grey(&["submit", cluster.task_file("waits", "true").to_str().unwrap()]);
     assert_eq!(refused.status, 0, "{}", refused.errors);
@@ -155,7 +156,7 @@ fn killed_worker_tasks_run_elsewhere_and_blocked_worker_can_return() {
     // The blocked worker learns this and waits. Only a removed one ends.
     wait_until("it says so", || cluster.said("w2").contains("this node is blocked"));
     wait_until("it logs the end of its lease", || cluster.said("w2").contains("no leader renewed the lease"));
-    assert_eq!(cluster.grey(&["node", "unblock", "w2"]).status, 0);
+    cluster.ok(&["node", "unblock", "w2"]);
     wait_until("the worker is back", || cluster.workers() == 1);
 }
 
@@ -164,21 +165,18 @@ fn snapshot_restores_whole_cluster_on_new_server() {
     let cluster = TestCluster::of_three();
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
-    assert_eq!(cluster.grey(&["tenant", "create", "ada"]).status, 0);
-    let token = cluster.json(&["token", "create", "hers", "--role", "submitter", "--tenant", "ada"]).unwrap();
+    cluster.ok(&["tenant", "create", "ada"]);
+    let token = cluster.json(&["token", "create", "hers", "--role", "submitter", "--tenant", "ada"]);
     run_large(&cluster);
-    let waits = cluster.json(&["submit", cluster.task_file("waits", "sleep 600").to_str().unwrap()]).unwrap();
-    let taken = cluster.json(&["cluster", "snapshot", "all.snapshot"]).expect("it is taken");
+    let waits = cluster.json(&["submit", cluster.task_file("waits", "sleep 600").to_str().unwrap()]);
+    let taken = cluster.try_json(&["cluster", "snapshot", "all.snapshot"]).expect("it is taken");
     assert_eq!(taken["contents"], 1, "the input and the output are the same: {taken}");
     assert!(!cluster.path("all.snapshot.part").exists());
     let mode = std::fs::metadata(cluster.path("all.snapshot")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "it holds what a server's disk does");
-    assert_eq!(
-        cluster.json(&["cluster", "snapshot", "--check", "all.snapshot"]).unwrap()["index"],
-        taken["index"]
-    );
+    assert_eq!(cluster.json(&["cluster", "snapshot", "--check", "all.snapshot"])["index"], taken["index"]);
     // The backup does not have later changes.
-    assert_eq!(cluster.grey(&["tenant", "create", "eve"]).status, 0);
+    cluster.ok(&["tenant", "create", "eve"]);
     for name in ["s1", "s2", "s3", "w1"] {
         cluster.kill_9(name);
     }
@@ -221,9 +219,9 @@ fn snapshot_restores_whole_cluster_on_new_server() {
     let tenants = cluster.rows(&["tenant", "list"]);
     assert!(tenants.iter().any(|tenant| tenant["name"] == "ada"), "{tenants:?}");
     assert!(!tenants.iter().any(|tenant| tenant["name"] == "eve"), "it came after the snapshot");
-    let job = cluster.json(&["job", "status", waits["job"].as_str().unwrap()]).unwrap();
+    let job = cluster.json(&["job", "status", waits["job"].as_str().unwrap()]);
     assert_eq!(job["counts"]["pending"], 1, "{job}");
-    assert_eq!(cluster.grey(&["job", "cancel", waits["job"].as_str().unwrap()]).status, 0);
+    cluster.ok(&["job", "cancel", waits["job"].as_str().unwrap()]);
     cluster.start_worker("w2");
     let mut command = cluster.command(&["run", "--", "echo", "hers"]);
     let ran = Ran::of(command.env("GREY_TOKEN", token["token"].as_str().unwrap()).output().unwrap());

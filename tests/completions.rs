@@ -3,15 +3,16 @@
 use std::path::Path;
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, Ran, grey_binary, require};
 
 /// A local cluster with a task, a job and a context.
 fn at_work() -> Home {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "-q", "--", "true"]).status, 0);
+    home.ok(&["run", "-q", "--", "true"]);
     let socket = format!("unix:{}", home.data().join("grey.sock").display());
-    assert_eq!(home.grey(&["context", "add", "production", &socket]).status, 0);
+    home.ok(&["context", "add", "production", &socket]);
     home
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::manual::{Block, blocks, code, needs_machines, pages, read};
 use grey_testkit::{Home, Ran, grey_binary, require};
 

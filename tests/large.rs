@@ -5,6 +5,7 @@ use std::io::Read;
 use std::process::Stdio;
 
 use grey_proof::StreamDigest;
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, finish};
 
 #[test]
@@ -25,7 +26,7 @@ fn gigabyte_output_needs_bounded_memory_and_default_limit_stops_it() {
     assert_eq!(ran.status, 0, "{}", ran.errors);
     let (length, digest) = digest.finish();
     assert_eq!(length, 1 << 30);
-    let result = home.json(&["task", "result", "t1", "--json", "-q"]);
+    let result = home.json(&["task", "result", "t1", "-q"]);
     assert_eq!(result["stdout"]["digest"], digest.to_string());
     let status = std::fs::read_to_string(format!("/proc/{}/status", home.process_id())).unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
@@ -60,7 +61,7 @@ fn rerun_takes_more_scattered_tasks_than_a_submission_can_list() {
     let again = home.grey(&["job", "rerun", "j1", "--wait"]);
     assert!(again.status == 0 && again.errors.contains("1051 task(s)"), "{}", again.errors);
     assert_eq!(home.grey(&["task", "logs", "t3152"]).text, "2100\n");
-    let item = |task: &str| home.json(&["task", "status", task, "--json"])["item"].clone();
+    let item = |task: &str| home.json(&["task", "status", task])["item"].clone();
     assert_eq!(["t2102", "t3125", "t3126", "t3151"].map(item), ["2", "2048", "2050", "2100"]);
 }
 
@@ -83,11 +84,11 @@ fn chain_holds_for_more_files_than_a_result_or_a_manifest_lists() {
         inputs = [{ from = "make", to = "a" }, { from = "some", to = "b" }]
         command = ["sh", "-c", 'find a/ b/ -type f | wc -l']"#;
     std::fs::write(home.path("job.toml"), job).unwrap();
-    home.json(&["submit", "job.toml", "--wait", "--json"]);
-    assert_eq!(home.json(&["submit", "job.toml", "--wait", "--json", "--results", "results"])["cached"], 13);
+    home.json(&["submit", "job.toml", "--wait"]);
+    assert_eq!(home.json(&["submit", "job.toml", "--wait", "--results", "results"])["cached"], 13);
     assert_eq!(home.grey(&["job", "logs", "j2"]).text, "17400\n");
     std::fs::write(home.path("root.json"), home.grey(&["cluster", "root"]).stdout).unwrap();
-    assert_eq!(home.grey(&["job", "proof", "j2", "--bundle", "job.bundle", "--commands"]).status, 0);
+    home.ok(&["job", "proof", "j2", "--bundle", "job.bundle", "--commands"]);
     let verify = || {
         home.grey(&["verify", "--root=root.json", "job.bundle", "--task-file=job.toml", "--results=results"])
     };

@@ -14,6 +14,7 @@ use grey_core::{
     TaskDefaults, TaskId, TaskRange, TaskSpec, TenantId,
 };
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::metrics::scrape;
 use grey_testkit::{Home, free_port, kill};
 use simulation::{Simulation, WALL_MS, task};
@@ -276,14 +277,14 @@ fn test_observability_separation() {
     let said: serde_json::Value = serde_json::from_str(&line).unwrap();
     // Given: two tenants with different quotas and work.
     for (name, most, runs) in [("red", "2", 3), ("blue", "5", 1)] {
-        let created = home.json(&["tenant", "create", name, "--max-concurrent", most, "--json"]);
+        let created = home.json(&["tenant", "create", name, "--max-concurrent", most]);
         let quota = &created["quota"];
         assert_eq!(
             (quota["tenant_id"].as_str(), quota["max_concurrent_tasks"].as_u64()),
             (Some(name), most.parse().ok())
         );
         for _ in 0..runs {
-            assert_eq!(home.grey(&["run", "-t", name, "--", "true"]).status, 0);
+            home.ok(&["run", "-t", name, "--", "true"]);
         }
     }
     // Then: metrics tell them apart.
@@ -314,7 +315,7 @@ fn test_observability_separation() {
 fn waiting_task_names_limit_of_its_tenant_and_larger_one_is_refused() {
     let home = Home::new();
     let create = ["tenant", "create", "red", "--max-concurrent", "1", "--max-memory", "1GiB"];
-    assert_eq!(home.grey(&create).status, 0);
+    home.ok(&create);
     let file = |name: &str, memory: &str| {
         let task = serde_json::json!({
             "count": 2, "command": ["sleep", "60"], "cpu": "100m", "memory": memory,
@@ -323,11 +324,9 @@ fn waiting_task_names_limit_of_its_tenant_and_larger_one_is_refused() {
             .unwrap();
     };
     file("job.json", "16MiB");
-    assert_eq!(home.grey(&["submit", "-t", "red", "job.json"]).status, 0);
-    grey_testkit::wait_until("a task runs", || {
-        home.json(&["task", "status", "t1", "--json"])["state"] == "running"
-    });
-    let explained = home.json(&["task", "explain", "t2", "--json"]);
+    home.ok(&["submit", "-t", "red", "job.json"]);
+    grey_testkit::wait_until("a task runs", || home.json(&["task", "status", "t1"])["state"] == "running");
+    let explained = home.json(&["task", "explain", "t2"]);
     assert_eq!(explained["reason"], "tenant red has 1 of at most 1 tasks on workers");
     let refused = home.grey(&["submit", "-t", "red", "--within-quota", "job.json"]);
     assert!(refused.status == 3 && refused.errors.contains("quota_in_use"), "{}", refused.errors);
@@ -335,16 +334,16 @@ fn waiting_task_names_limit_of_its_tenant_and_larger_one_is_refused() {
     let refused = home.grey(&["submit", "-t", "red", "large.json"]);
     assert!(refused.status == 3 && refused.errors.contains("`tasks[0].memory_bytes`"), "{}", refused.errors);
     // The cluster's default applies where the tenant has no limit of its own.
-    let quota = home.json(&["cluster", "quota", "--max-concurrent", "7", "--max-cpu", "1.5", "--json"]);
+    let quota = home.json(&["cluster", "quota", "--max-concurrent", "7", "--max-cpu", "1.5"]);
     assert_eq!(
         (quota["max_concurrent_tasks"].as_u64(), quota["max_cpu_units"].as_u64()),
         (Some(7), Some(1_500))
     );
-    let shown = home.json(&["tenant", "show", "red", "--json"])["quota"].clone();
+    let shown = home.json(&["tenant", "show", "red"])["quota"].clone();
     assert_eq!(
         (shown["max_concurrent_tasks"].as_u64(), shown["max_cpu_units"].as_u64()),
         (Some(1), Some(1_500))
     );
-    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    home.ok(&["job", "cancel", "j1"]);
     kill(home.process_id(), "INT");
 }

@@ -4,8 +4,10 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::metrics::ask;
 use grey_testkit::python::{installed, python};
 use grey_testkit::{Home, Ran, finish, kill};
@@ -82,17 +84,19 @@ impl Storage {
         Some(Storage { server, stalled, port: line.trim().parse().unwrap(), home: Home::new() })
     }
 
-    fn grey(&self, arguments: &[&str]) -> Ran {
-        self.grey_with(&[], arguments)
-    }
-
     fn grey_with(&self, variables: &[(&str, &str)], arguments: &[&str]) -> Ran {
         Ran::of(self.command(arguments).envs(variables.iter().copied()).output().unwrap())
     }
+}
 
-    /// The binary, whose requests for objects go to the server of this test only.
-    fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = without_proxy(self.home.command(arguments));
+impl RunsGrey for Storage {
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path(name)
+    }
+
+    /// Requests for objects go to the server of this test only.
+    fn command_of(&self, program: &Path, arguments: &[&str]) -> Command {
+        let mut command = without_proxy(self.home.command_of(program, arguments));
         command.env("HOME", self.home.path(""));
         command
             .env("AWS_ENDPOINT_URL", format!("http://127.0.0.1:{}", self.port))

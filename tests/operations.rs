@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::manual::{Block, blocks, needs_machines, pages, read};
 use grey_testkit::{Home, Ran, free_port, missing, wait_until};
 
@@ -228,8 +229,8 @@ fn every_page_with_machines_is_followed() {
 /// The highest isolation level that a worker of this user offers.
 fn offered_isolation() -> String {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
-    home.json(&["cluster", "status", "--json"])["workers"][0]["sandbox"].as_str().unwrap().to_owned()
+    home.ok(&["run", "--", "true"]);
+    home.json(&["cluster", "status"])["workers"][0]["sandbox"].as_str().unwrap().to_owned()
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, grey_binary, require};
 
 /// Packs the tested binary, and unpacks it into a root of its own.

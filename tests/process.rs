@@ -53,6 +53,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use grey_api::{ErrorCode, JobCreated, JobStatus};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, code, finish, free_port, is_alive, kill, processes_with, wait_until};
 use serde_json::Value;
 
@@ -192,7 +193,7 @@ fn inputs_reach_task_and_stdin_changes_execution_key() {
     assert!(first.errors.contains("sent 5 file(s)"), "{}", first.errors);
     let second = run("something else\n");
     assert!(second.errors.contains("sent 1 file(s)"), "what is there is not sent again: {}", second.errors);
-    let key = |task: &str| home.json(&["task", "exec-key", task, "--json"])["exec_key"].clone();
+    let key = |task: &str| home.json(&["task", "exec-key", task])["exec_key"].clone();
     assert_ne!(key("t1"), key("t2"), "another standard input is another execution");
 
     for (arguments, status) in [
@@ -256,7 +257,7 @@ fn concurrent_runs_share_cluster_and_interrupt_cancels_only_its_own() {
         assert_eq!((ran.status, ran.text), (0, format!("{number}\n")), "{}", ran.errors);
     }
     wait_until("the cancelled task is gone", || processes_with(&format!("sleep\0{marker}")).is_empty());
-    assert_eq!(home.json(&["cluster", "status", "--json"])["tasks_submitted"], 4);
+    assert_eq!(home.json(&["cluster", "status"])["tasks_submitted"], 4);
 }
 
 #[test]
@@ -300,7 +301,7 @@ fn repeated_interrupt_ends_run_and_cancels_task() {
     assert_eq!(ran.status, 130);
     assert!(ran.errors.contains("detached; `grey task wait t1`"), "{}", ran.errors);
     wait_until("the task is gone", || processes_with(&format!("sleep\0{marker}")).is_empty());
-    assert_eq!(home.json(&["task", "status", "t1", "--json"])["state"], "cancelled");
+    assert_eq!(home.json(&["task", "status", "t1"])["state"], "cancelled");
 }
 
 #[test]
@@ -526,7 +527,7 @@ fn task_file_job_returns_results_and_failed_task_can_rerun() {
         assert_eq!(ran.status, 2, "{}", ran.errors);
         assert!(ran.errors.contains(said) && ran.errors.contains(name), "{}", ran.errors);
     }
-    assert_eq!(home.json(&["cluster", "status", "--json"])["jobs_submitted"], 2);
+    assert_eq!(home.json(&["cluster", "status"])["jobs_submitted"], 2);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use std::process::Command;
 use alterations::{Altered, alterations};
 use grey_proof::provenance::{BundleEntry, BundleReader};
 use grey_proof::{Evidence, Proof, RootFile};
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Home, Ran, require, wait_until};
 use serde_json::Value;
@@ -181,9 +182,9 @@ fn python_verifier_and_grey_audit_verify_agree_on_altered_exports() {
         return;
     }
     let home = Home::new();
-    assert_eq!(home.grey(&["tenant", "create", "a"]).status, 0);
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
-    assert_eq!(home.grey(&["tenant", "create", "b"]).status, 0);
+    home.ok(&["tenant", "create", "a"]);
+    home.ok(&["run", "--", "true"]);
+    home.ok(&["tenant", "create", "b"]);
     let exported = home.grey(&["audit", "export"]);
     assert_eq!(exported.status, 0, "{}", exported.errors);
     std::fs::write(home.path("root.json"), home.grey(&["cluster", "root"]).stdout).unwrap();
@@ -218,9 +219,9 @@ fn python_verifier_and_grey_audit_verify_agree_on_altered_exports() {
 fn verifiers_read_files_that_windows_has_saved() {
     let home = Home::new();
     for _ in 0..2 {
-        assert_eq!(home.grey(&["run", "--proof", "proof.json", "--", "true"]).status, 0);
+        home.ok(&["run", "--proof", "proof.json", "--", "true"]);
     }
-    assert_eq!(home.grey(&["tenant", "usage", "--proofs", "bill.jsonl"]).status, 0);
+    home.ok(&["tenant", "usage", "--proofs", "bill.jsonl"]);
     let read = |name: &str| (name.to_owned(), std::fs::read_to_string(home.path(name)).unwrap());
     let printed = |name: &str, command: &[&str]| (name.to_owned(), home.grey(command).text);
     let files = [

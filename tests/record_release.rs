@@ -11,6 +11,7 @@ use bazel_remote_apis::build::bazel::remote::execution::v2::{
     Action, BatchUpdateBlobsRequest, Command, Digest, Directory, ExecuteRequest, FileNode,
     batch_update_blobs_request,
 };
+use grey_testkit::RunsGrey;
 use grey_testkit::bucket::TestBucket;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::shell::with_slurm_commands;
@@ -62,7 +63,7 @@ fn pack(cluster: &TestCluster, name: &str, files: &str, mut facts: Value) {
 
 /// Executes an action of Bazel that writes a word and its input to the file `out`. Returns the name of its operation.
 async fn execute(cluster: &TestCluster, word: &str, waits: bool) -> String {
-    let id = cluster.json(&["cluster", "root"]).unwrap()["cluster"].as_str().unwrap().parse().unwrap();
+    let id = cluster.json(&["cluster", "root"])["cluster"].as_str().unwrap().parse().unwrap();
     let channel = grey_testkit::channel::connect((id, &cluster.join()), None).await.unwrap();
     let token = std::fs::read_to_string(cluster.path("operator.token")).unwrap();
     fn call<T>(token: &str, message: T) -> Request<T> {

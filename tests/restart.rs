@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{is_alive, kill, wait_until};
 use serde_json::Value;
@@ -41,7 +42,7 @@ fn submit(cluster: &TestCluster, name: &str, script: &str) -> String {
     let task = serde_json::json!({ "name": name, "command": ["sh", "-c", script], "cpu": "100m" });
     std::fs::write(&path, serde_json::json!({ "version": 1, "name": name, "task": [task] }).to_string())
         .unwrap();
-    let submitted = cluster.json(&["submit", path.to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", path.to_str().unwrap()]);
     submitted["job"].as_str().unwrap().to_owned()
 }
 
@@ -52,7 +53,7 @@ fn only_task(cluster: &TestCluster, job: &str) -> Value {
 }
 
 fn runs(cluster: &TestCluster, job: &str) -> bool {
-    cluster.json(&["job", "status", job]).is_some_and(|job| job["counts"]["running"] == 1)
+    cluster.try_json(&["job", "status", job]).is_some_and(|job| job["counts"]["running"] == 1)
 }
 
 /// A script that records when it begins, waits for a file, and records when it ends.
@@ -121,7 +122,7 @@ fn task_of_killed_worker_continues_and_counts_once() {
     // The measured duration includes the time without a worker.
     let noted = notes(&cluster);
     let took_us = u64::try_from((noted[1].2 - noted[0].2) / 1_000).unwrap();
-    let status = cluster.json(&["task", "status", id]).unwrap();
+    let status = cluster.json(&["task", "status", id]);
     let duration_us = status["result"]["duration_us"].as_u64().unwrap_or_else(|| panic!("{status}"));
     assert!(duration_us >= took_us && duration_us < took_us + 2_000_000, "{duration_us} for {took_us}");
     // Then: the task's directory is deleted, and the worker runs other tasks.
@@ -161,7 +162,7 @@ fn task_ended_without_worker_is_reported_by_restarted_worker() {
     let task = serde_json::json!({ "each": each, "command": ["sh", "-c", script], "outputs": ["{}"] });
     std::fs::write(&file, serde_json::json!({ "version": 1, "name": "ends", "task": [task] }).to_string())
         .unwrap();
-    let submitted = cluster.json(&["submit", file.to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", file.to_str().unwrap()]);
     let job = submitted["job"].as_str().unwrap();
     wait_until("the task runs", || runs(&cluster, job));
     cluster.kill_9("w1");
@@ -201,7 +202,7 @@ fn the_lease_parts_two_attempts(leave: impl FnOnce(&TestCluster)) -> Alone {
     assert!(last < begun, "they ran at the same time: {last} and {begun}");
     assert!(last - first[0] > 1_000_000_000, "it ended long before its lease");
     assert_eq!(only_task(&cluster, &job)["attempt"], 2);
-    assert_eq!(cluster.grey(&["job", "cancel", &job]).status, 0);
+    cluster.ok(&["job", "cancel", &job]);
     cluster
 }
 
@@ -234,7 +235,7 @@ fn worker_returning_after_its_lease_reruns_task() {
     cluster.restart_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     wait_until("it runs again", || has_begun(2));
-    assert_eq!(cluster.grey(&["job", "cancel", &job]).status, 0);
+    cluster.ok(&["job", "cancel", &job]);
 }
 
 #[test]
@@ -287,8 +288,8 @@ fn cancel_and_timeout_change_reach_tasks_after_worker_restart() {
     wait_until("all run", || [&job, &gentle, &slow].iter().all(|job| runs(&cluster, job)));
     // When: one task is cancelled while no worker runs, and another one gets a shorter timeout.
     cluster.kill_9("w1");
-    assert_eq!(cluster.grey(&["job", "cancel", &gentle]).status, 0);
-    assert_eq!(cluster.grey(&["job", "timeout", &slow, "1s"]).status, 0);
+    cluster.ok(&["job", "cancel", &gentle]);
+    cluster.ok(&["job", "timeout", &slow, "1s"]);
     assert!(!trap.exists(), "nobody can have told it");
     cluster.restart_worker("w1");
     // Then: both stop, and the third one continues.
@@ -298,7 +299,7 @@ fn cancel_and_timeout_change_reach_tasks_after_worker_restart() {
     assert_eq!((ended["state"].as_str(), ended["attempt"].as_u64()), (Some("failed"), Some(1)), "{ended}");
     assert!(runs(&cluster, &job));
     assert_eq!(only_task(&cluster, &gentle)["state"], "cancelled");
-    assert_eq!(cluster.grey(&["job", "cancel", &job]).status, 0);
+    cluster.ok(&["job", "cancel", &job]);
     wait_until("nothing is held", || cluster.node("w1").is_some_and(|node| node["held"] == 0));
 }
 
@@ -336,7 +337,7 @@ fn waiting_task_keeps_its_retries_when_its_worker_restarts() {
     let task = serde_json::json!({ "command": ["sh", "-c", script], "count": count, "retries": { "infrastructure": 0 } });
     std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    cluster.ok(&["submit", "job.json"]);
     let waits =
         |task: &Value| task["reason"].as_str().is_some_and(|text| text.contains("it is next on worker"));
     let tasks = || cluster.rows(&["task", "list", "--job", "j1", "--limit", "1000"]);
@@ -356,7 +357,7 @@ fn assigned_task_with_inputs_says_that_its_worker_prepares_them() {
         wait_until("the worker is there", || cluster.workers() == 1);
         cluster.grey(&["node", "release", "w1"]);
         grey_testkit::kill(cluster.process_id("w1"), "STOP");
-        assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+        cluster.ok(&["submit", "job.toml"]);
         let mut reason = Value::Null;
         wait_until("the task is assigned, or its worker is lost", || {
             let task = only_task(&cluster, &format!("j{number}"));
@@ -380,7 +381,7 @@ fn task_that_fails_with_its_worker_says_so() {
         });
         let job = serde_json::json!({ "version": 1, "task": [task] });
         std::fs::write(cluster.path("job.json"), job.to_string()).unwrap();
-        assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+        cluster.ok(&["submit", "job.json"]);
     }
     wait_until("the tasks run", || {
         runs(&cluster, "j1") && only_task(&cluster, "j2")["attempt"] == 2 && runs(&cluster, "j2")
@@ -394,8 +395,8 @@ fn task_that_fails_with_its_worker_says_so() {
             (&task["reason"], &task["attempt"]),
             (&format!("{reason}{earlier}").into(), &attempt.into())
         );
-        assert_eq!(cluster.grey(&["job", "logs", job]).status, 0);
-        assert_eq!(cluster.grey(&["job", "result", job, "--results", job]).status, 0);
+        cluster.ok(&["job", "logs", job]);
+        cluster.ok(&["job", "result", job, "--results", job]);
     }
 }
 
@@ -408,13 +409,12 @@ fn lost_task_has_failed_although_another_task_of_its_job_was_cancelled() {
     });
     let job = serde_json::json!({ "version": 1, "task": [task] });
     std::fs::write(cluster.path("job.json"), job.to_string()).unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
-    let states =
-        || ["t1", "t2"].map(|task| cluster.json(&["task", "status", task]).unwrap()["state"].clone());
+    cluster.ok(&["submit", "job.json"]);
+    let states = || ["t1", "t2"].map(|task| cluster.json(&["task", "status", task])["state"].clone());
     wait_until("the tasks run", || states() == ["running", "running"]);
     wait_until("the first ignores its stop", || cluster.grey(&["task", "logs", "t1"]).text == "deaf\n");
-    let attempt = || cluster.json(&["task", "status", "t1"]).unwrap()["attempt"].clone();
-    assert_eq!(cluster.grey(&["task", "cancel", "t1"]).status, 0);
+    let attempt = || cluster.json(&["task", "status", "t1"])["attempt"].clone();
+    cluster.ok(&["task", "cancel", "t1"]);
     assert_eq!(attempt(), 1);
     cluster.kill_9("w1");
     assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 1);
@@ -424,7 +424,7 @@ fn lost_task_has_failed_although_another_task_of_its_job_was_cancelled() {
     wait_until("another worker is there", || {
         cluster.node("w2").is_some_and(|node| node["presence"] == "present")
     });
-    let fairness = cluster.json(&["tenant", "fairness"]).unwrap();
+    let fairness = cluster.json(&["tenant", "fairness"]);
     assert!(fairness["tenants"][0]["owed_cpu_ms"].as_u64() > Some(450), "{fairness}");
 }
 
@@ -437,10 +437,10 @@ fn task_that_is_lost_in_its_retry_does_not_end_with_its_earlier_failure() {
     });
     std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    cluster.ok(&["submit", "job.json"]);
     wait_until("the retry runs", || {
         cluster
-            .json(&["task", "status", "t1"])
+            .try_json(&["task", "status", "t1"])
             .is_some_and(|task| task["state"] == "running" && task["attempt"] == 2)
     });
     cluster.kill_9("w1");

@@ -13,6 +13,7 @@ mod security {
 
 use grey_api::{ENDPOINTS, Right};
 use grey_proof::{Certificate, Digest, ProofError, Role, SigningKey};
+use grey_testkit::RunsGrey;
 use grey_testkit::attest::{Authority, Simulator};
 use grey_testkit::channel::credentials;
 use grey_testkit::cluster::TestCluster;
@@ -163,9 +164,9 @@ fn restarted_worker_gets_no_task_by_the_tier_of_its_last_run() {
             serde_json::json!({ "version": 1, "task": [task] }).to_string(),
         )
         .unwrap();
-        assert_eq!(cluster.grey(&["submit", cluster.path("job.json").to_str().unwrap()]).status, 0);
+        cluster.ok(&["submit", cluster.path("job.json").to_str().unwrap()]);
     };
-    let state = |task: &str| cluster.json(&["task", "status", task]).unwrap()["state"].clone();
+    let state = |task: &str| cluster.json(&["task", "status", task])["state"].clone();
     submit(&["sleep", "300"]);
     wait_until("a task runs", || state("t1") == "running");
     cluster.terminate("w1");
@@ -173,7 +174,7 @@ fn restarted_worker_gets_no_task_by_the_tier_of_its_last_run() {
     submit(&["touch", started.to_str().unwrap()]);
     // When: it comes back without its enclave. Then: it runs only what needs none.
     cluster.restart_worker("w1");
-    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
+    cluster.ok(&["run", "true"]);
     assert_eq!(cluster.node("w1").unwrap()["tier"], "software");
     wait_until("both tasks wait", || state("t1") == "pending" && state("t2") == "pending");
     assert!(!started.exists());
@@ -326,7 +327,7 @@ fn test_audit_logging() {
     enclave.behave(Behaviour::Debug);
     start_attested(&cluster, "w2");
     assert_eq!(cluster.status_of("w2"), Some(3), "{}", cluster.said("w2"));
-    assert_eq!(cluster.grey(&["node", "block", "w1"]).status, 0);
+    cluster.ok(&["node", "block", "w1"]);
     let change = |action: &str| audited(&cluster, action)[0]["change"].as_str().unwrap().to_owned();
     assert!(change("cluster.trust-policy").starts_with("policy "));
     // The server is appraised under the new policy, too.
@@ -344,7 +345,7 @@ fn test_audit_logging() {
     });
     // The records are leaves of the signed log.
     let (export, root) = (cluster.path("audit.jsonl"), cluster.path("root.json"));
-    assert_eq!(cluster.grey(&["audit", "export", "--out", export.to_str().unwrap()]).status, 0);
+    cluster.ok(&["audit", "export", "--out", export.to_str().unwrap()]);
     std::fs::write(&root, cluster.grey(&["cluster", "root"]).stdout).unwrap();
     let verified =
         cluster.grey(&["audit", "verify", "--root", root.to_str().unwrap(), export.to_str().unwrap()]);
@@ -357,18 +358,18 @@ fn test_node_blocking() {
     cluster.start_worker("w1");
     wait_until("the worker is there", || is_present(&cluster, "w1"));
     let file = cluster.task_file("long", "test -e go || sleep 600; echo done");
-    let submitted = cluster.json(&["submit", file.to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", file.to_str().unwrap()]);
     let job = submitted["job"].as_str().unwrap();
-    wait_until("the task runs", || cluster.json(&["job", "status", job]).unwrap()["counts"]["running"] == 1);
+    wait_until("the task runs", || cluster.json(&["job", "status", job])["counts"]["running"] == 1);
     // When: its node is blocked. Then: the task runs again elsewhere, and the node is not let in again.
-    assert_eq!(cluster.grey(&["node", "block", "w1"]).status, 0);
+    cluster.ok(&["node", "block", "w1"]);
     cluster.start_worker("w2");
     wait_until("the task runs on the other worker", || {
         cluster.node("w2").is_some_and(|node| node["held"] == 1)
     });
     assert_eq!(cluster.node("w1").unwrap()["standing"], "blocked");
     assert_eq!(cluster.node("w1").unwrap()["held"], 0);
-    assert_eq!(cluster.grey(&["job", "cancel", job]).status, 0);
+    cluster.ok(&["job", "cancel", job]);
 }
 
 #[test]
@@ -383,15 +384,15 @@ fn test_trust_verification() {
     assert!(shown.text.contains("evidence  sgx") && shown.text.contains("laboratory"), "{}", shown.text);
     // When: the policy changes. Then: the worker is appraised again at once and gets no tasks, and everybody sees why.
     let long = cluster.task_file("long", "sleep 300");
-    assert_eq!(cluster.grey(&["submit", long.to_str().unwrap()]).status, 0);
-    let state = || cluster.json(&["task", "status", "t1"]).unwrap()["state"].clone();
+    cluster.ok(&["submit", long.to_str().unwrap()]);
+    let state = || cluster.json(&["task", "status", "t1"])["state"].clone();
     wait_until("a task runs", || state() == "running");
     set_policy(&cluster, &enclave.policy(MEASUREMENT + 1));
     wait_until("the tier falls", || cluster.node("w1").unwrap()["tier"] == "none");
     wait_until("the task without a tier is stopped, too", || state() == "pending");
     assert!(appraisal()["note"].as_str().unwrap().contains("measurement_not_allowed"), "{}", appraisal());
     let file = cluster.task_file("waits", "true");
-    let submitted = cluster.json(&["submit", file.to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", file.to_str().unwrap()]);
     let task = cluster.grey(&["task", "explain", submitted["first_task"].as_str().unwrap()]);
     assert!(task.text.contains("no worker has the tier software"), "{}{}", task.text, task.errors);
     // When: its certificate expires. Then: it can only ask for a new one, which it does not get.
@@ -426,7 +427,7 @@ fn security_module_raises_tier_until_its_registers_change() {
     // When: it joins. Then: it has the tier of its module.
     start_attested(&cluster, "w1");
     // The renewal at its start must not overlap with the one below.
-    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
+    cluster.ok(&["run", "true"]);
     let appraisal = cluster.node("w1").unwrap()["appraisal"].clone();
     assert_eq!(
         (&appraisal["claimed"], &appraisal["tier"]),
@@ -451,8 +452,8 @@ fn every_call_between_nodes_is_refused_to_nodes_that_may_not_make_it() {
         wait_until("the worker is there", || is_present(&cluster, name));
     }
     cluster.terminate("removed");
-    assert_eq!(cluster.grey(&["node", "block", "blocked"]).status, 0);
-    assert_eq!(cluster.grey(&["node", "remove", "removed"]).status, 0);
+    cluster.ok(&["node", "block", "blocked"]);
+    cluster.ok(&["node", "remove", "removed"]);
     wait_until("the node is removed", || cluster.node("removed").is_none());
     let root: Value = serde_json::from_slice(&cluster.grey(&["cluster", "root"]).stdout).unwrap();
     let address = cluster.address(1);

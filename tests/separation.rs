@@ -10,6 +10,7 @@ use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::machine::within;
 use grey_testkit::{Ran, grey_binary, missing, require, wait_until};
@@ -34,9 +35,9 @@ impl Host {
         let files = tempfile::Builder::new().prefix("grey-test-").tempdir_in("/opt").unwrap();
         fs::set_permissions(files.path(), Permissions::from_mode(0o755)).unwrap();
         let [ada, bob] = ["ada", "bob"].map(|name| {
-            assert_eq!(cluster.grey(&["tenant", "create", name]).status, 0);
+            cluster.ok(&["tenant", "create", name]);
             let created = cluster.json(&["token", "create", name, "--role", "submitter", "--tenant", name]);
-            created.unwrap()["token"].as_str().unwrap().to_owned()
+            created["token"].as_str().unwrap().to_owned()
         });
         let host = Host { cluster, files, uid, ada, bob };
         for name in ["", "home", "data", "of-ada"] {

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::python::installed;
 use grey_testkit::shell::{bash, with_slurm_commands};
@@ -125,7 +126,7 @@ fn nodes_are_a_gang_whose_environment_has_no_token_and_reaches_no_disk() {
     let cluster = TestCluster::founded(1);
     ["w1", "w2"].iter().for_each(|name| cluster.start_worker(name));
     wait_until("the workers are there", || cluster.workers() == 2);
-    assert_eq!(cluster.grey(&["tenant", "create", "lab"]).status, 0);
+    cluster.ok(&["tenant", "create", "lab"]);
     let script = r#"
         GREY_TOKEN=$(grey -q token create ada --role submitter --tenant lab)
         export COPY="Bearer $GREY_TOKEN" PASSWORD=correct-horse-$$

@@ -3,19 +3,24 @@
 //! After an intended change, `INSTA_UPDATE=always cargo test --test e2e snapshots::` rewrites the files in `snapshots/`.
 
 use grey_testkit::Ran;
+use grey_testkit::RunsGrey;
 use grey_testkit::author::Author;
 
 /// Patterns for what differs between runs or machines, with their replacements.
-const FILTERS: [(&str, &str); 13] = [
+const FILTERS: &[(&str, &str)] = &[
     // Only a busy machine makes a command say that it waits.
     (r"(?m)^grey: (still waiting for|no answer yet from|[jt]\d+ waits).*\n", ""),
     (r"\b[0-9a-f]{64}\b", "[DIGEST]"),
     (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z *", "[TIMESTAMP]  "),
-    (r"\d{4}-\d\d-\d\d \d\d:\d\d", "[DATE]"),
+    (r"\d{4}-\d\d-\d\d( \d\d:\d\d)?", "[DATE]"),
     (r" in [\d.]+ (µs|ms|s)\b", " in [TIME]"),
+    // The width of a column follows that of the time in it.
+    (r"EXIT  TIME +", "EXIT  TIME  "),
+    (r" [\d.]+ (µs|ms|s) +sh -c", " [TIME]  sh -c"),
+    (r"(?m)^(time|memory)( +)\d.*$", "$1$2[MEASURED]"),
     (r"peak memory [\d.]+ \w+", "peak memory [SIZE]"),
-    (r"sandbox (pid-namespace|subreaper)", "sandbox [LEVEL]"),
-    (r"(?m)^(worker +)\S+$", "$1[HOST]"),
+    (r"(sandbox +)(pid-namespace|subreaper)", "$1[LEVEL]"),
+    (r"(?m)^(worker +)\S+", "$1[HOST]"),
     (r"\b([ug]id) \d+", "$1 [ID]"),
     (r"version \d+\.\d+\.\d+, process \d+", "version [VERSION], process [ID]"),
     (r"applied to \d+", "applied to [INDEX]"),

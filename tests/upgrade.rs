@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use grey_core::NEWEST_FEATURE_LEVEL;
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::tenant::{EndsWithMe, TASKS, settle, submit, submit_one};
 use grey_testkit::{Ran, finish, grey_binary, wait_until};
@@ -47,7 +48,7 @@ impl Upgrade {
 
     /// The feature level in force, and the newest that all servers understand.
     fn levels(&self) -> Option<(u64, u64)> {
-        let status = self.cluster.json(&["cluster", "status"])?;
+        let status = self.cluster.try_json(&["cluster", "status"])?;
         Some((status["feature_level"].as_u64()?, status["understood_by_all"].as_u64()?))
     }
 
@@ -82,7 +83,9 @@ impl Upgrade {
         self.acknowledged.insert(long);
         let job = self.job(long);
         wait_until("the long tasks run", || {
-            self.cluster.json(&["job", "status", &job]).is_some_and(|job| job["counts"]["running"] == TASKS)
+            self.cluster
+                .try_json(&["job", "status", &job])
+                .is_some_and(|job| job["counts"]["running"] == TASKS)
         });
         let ends = AtomicBool::new(false);
         let meanwhile = std::thread::scope(|scope| {
@@ -191,14 +194,14 @@ impl Upgrade {
                    inputs = ['head', 'folder']\noutputs = ['whole']\n\
                    [[task]]\ncommand = ['cat', 'in/whole', 'in/whole']\ninputs = [{ from = 'join', to = 'in' }]\n";
         std::fs::write(self.cluster.path("files.toml"), job).unwrap();
-        assert_eq!(self.cluster.grey(&["node", "cordon", worker]).status, 0);
+        self.cluster.ok(&["node", "cordon", worker]);
         let mut submit = self.cluster.command(&["submit", "files.toml", "--wait"]);
         let ran = finish(submit.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
         assert_eq!(ran.status, 0, "{}", ran.errors);
         let last = self.cluster.rows(&["job", "result"]).pop().unwrap();
         let logs = self.cluster.grey(&["task", "logs", last["id"].as_str().unwrap()]);
         assert!(logs.stdout == data.repeat(2), "{}", logs.errors);
-        assert_eq!(self.cluster.grey(&["node", "uncordon", worker]).status, 0);
+        self.cluster.ok(&["node", "uncordon", worker]);
     }
 
     /// Transfers leadership to a server.
@@ -278,6 +281,6 @@ fn rolling_upgrade_loses_and_repeats_no_acknowledged_job() {
     upgrade.prove(&first, "today");
     let ran = upgrade.cluster.grey(&["run", "--proof", "last.json", "--", "true"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
-    assert_eq!(upgrade.cluster.grey(&["verify", "--root", "root.json", "last.json"]).status, 0);
+    upgrade.cluster.ok(&["verify", "--root", "root.json", "last.json"]);
     println!("{} jobs, feature level {before} to {NEWEST_FEATURE_LEVEL}", upgrade.acknowledged.len());
 }

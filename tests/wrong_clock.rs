@@ -1,6 +1,7 @@
 //! A local cluster that starts with a wrong clock.
 
 use grey_api::ClockStatus;
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, require, wait_until};
 use serde_json::{Value, json};
 
@@ -18,7 +19,7 @@ fn grey_at(home: &Home, shift: &str, arguments: &[&str]) -> Ran {
 
 /// Restarts the cluster, checks the proof of a new task, and waits for a scan.
 fn restart_at(home: &Home, shift: &str) {
-    assert_eq!(home.grey(&["down"]).status, 0);
+    home.ok(&["down"]);
     assert_eq!(grey_at(home, shift, &["run", "--proof", "proof.json", "--", "true"]).status, 0);
     let verified = home.grey(&["verify", "proof.json"]);
     assert_eq!(verified.status, 0, "{shift}: {}{}", verified.text, verified.errors);
@@ -38,7 +39,7 @@ fn results_outlast_wrong_clocks_until_the_operator_accepts_one() {
     let script = "head -c 100000 /dev/urandom > $GREY_OUT/o";
     let ran = grey_at(&home, "+0d", &["run", "--out", "o", "--results", "first", "--", "sh", "-c", script]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
-    assert_eq!(home.grey(&["cluster", "retention", "--results", "1d"]).status, 0);
+    home.ok(&["cluster", "retention", "--results", "1d"]);
     for shift in ["+40d", "-40d", "+0d", "+41d"] {
         restart_at(&home, shift);
         let fetched = home.grey(&["job", "result", "j1", "--results", &format!("at{shift}")]);

@@ -16,6 +16,7 @@ use bazel_remote_apis::build::bazel::remote::execution::v2::*;
 use bazel_remote_apis::google::bytestream::byte_stream_client::ByteStreamClient;
 use bazel_remote_apis::google::bytestream::{QueryWriteStatusRequest, ReadRequest, WriteRequest};
 use bazel_remote_apis::google::longrunning::{Operation, operation};
+use grey_testkit::RunsGrey;
 use grey_testkit::bazel::Dev;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, wait_until};
@@ -63,10 +64,10 @@ impl Client {
 
     /// A submitter of a new tenant.
     async fn of_tenant(cluster: &TestCluster, tenant: &str) -> Client {
-        assert_eq!(cluster.grey(&["tenant", "create", tenant]).status, 0);
+        cluster.ok(&["tenant", "create", tenant]);
         let token =
             cluster.grey(&["token", "create", tenant, "--role", "submitter", "--tenant", tenant]).text;
-        let id = cluster.json(&["cluster", "root"]).unwrap()["cluster"].as_str().unwrap().parse().unwrap();
+        let id = cluster.json(&["cluster", "root"])["cluster"].as_str().unwrap().parse().unwrap();
         let channel = grey_testkit::channel::connect((id, &cluster.join()), None).await.unwrap();
         Client { channel, token: token.trim().to_owned(), instance: tenant.to_owned() }
     }
@@ -295,7 +296,7 @@ async fn cache_has_the_last_run_until_its_job_is_deleted() {
     assert_ne!(first.result.unwrap().output_files, third.output_files);
     assert_eq!(client.cached(&action).await, Ok(third));
     for job in ["j1", "j2"] {
-        dev.home.json(&["job", "delete", job, "--json"]);
+        dev.home.json(&["job", "delete", job]);
     }
     assert_eq!(client.cached(&action).await, Err(Code::NotFound));
     assert!(!client.run(&action).await.cached_result);
@@ -305,7 +306,7 @@ async fn cache_has_the_last_run_until_its_job_is_deleted() {
 async fn result_of_a_client_needs_consent_and_yields_to_a_proved_one() {
     let dev = Dev::start();
     let (client, allow) =
-        (Client::of(&dev), |yes| dev.home.json(&["tenant", "cache", "default", "--unproved", yes, "--json"]));
+        (Client::of(&dev), |yes| dev.home.json(&["tenant", "cache", "default", "--unproved", yes]));
     let (action, forged) = (client.plain("echo real", &[]).await, client.put(b"forged").await);
     assert_eq!(client.claim(&action, b"forged").await, Err(Code::PermissionDenied));
     allow("true");
@@ -343,7 +344,7 @@ async fn tenant_sees_nothing_of_another_one() {
     assert_eq!(bio.cached(&action).await, Err(Code::NotFound));
     let foreign = ExecuteRequest { instance_name: "astro".to_owned(), ..bio.plain("true", &[]).await };
     assert!(!bio.run(&foreign).await.cached_result);
-    assert_eq!(cluster.json(&["job", "status", "j2"]).unwrap()["tenant"], "bio");
+    assert_eq!(cluster.json(&["job", "status", "j2"])["tenant"], "bio");
     assert_eq!(bio.wait(name).await.message().await.unwrap_err().code(), Code::NotFound);
     std::fs::write(cluster.path("out"), "output").unwrap();
     let finds = |client: &Client| {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{WAITING, wait_until};
 use serde_json::{Value, json};
@@ -72,7 +73,7 @@ impl<'a> Crowd<'a> {
 
     /// How many tasks of the crowd have not started. `None` without a leader.
     fn waiting(&self) -> Option<u64> {
-        let tenants = self.cluster.json(&["tenant", "list"])?;
+        let tenants = self.cluster.try_json(&["tenant", "list"])?;
         let crowd =
             tenants.as_array()?.iter().filter(|row| row["name"].as_str().unwrap().starts_with("crowd"));
         Some(crowd.filter_map(|row| row["queued_tasks"].as_u64()).sum())

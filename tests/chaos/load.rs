@@ -7,6 +7,7 @@ use std::sync::{Mutex, RwLock};
 use std::thread::Scope;
 use std::time::{Duration, Instant, SystemTime};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::tenant::EndsWithMe;
 use grey_testkit::{WAITING, wait_until};
@@ -119,7 +120,7 @@ impl<'a> Load<'a> {
 
     /// How many tasks of the busy tenant have not started.
     fn waiting(&self) -> Option<u64> {
-        let tenants = self.cluster.json(&["tenant", "list"])?;
+        let tenants = self.cluster.try_json(&["tenant", "list"])?;
         let busy = tenants.as_array()?.iter().find(|tenant| tenant["name"] == BUSY)?;
         Some(busy["queued_tasks"].as_u64()? + busy["held_tasks"].as_u64()? - busy["running_tasks"].as_u64()?)
     }
@@ -174,7 +175,7 @@ impl<'a> Load<'a> {
         loop {
             // This fails while there is no leader.
             let ended = self.cluster.grey(&["job", "wait", "-q", &job]).status == 0;
-            let results = ended.then(|| self.cluster.json(&["job", "result", &job])).flatten();
+            let results = ended.then(|| self.cluster.try_json(&["job", "result", &job])).flatten();
             if let Some(started_ms) = results.and_then(|tasks| tasks[0]["result"]["started_at_ms"].as_u64()) {
                 let started = SystemTime::UNIX_EPOCH + Duration::from_millis(started_ms);
                 let waited = started.duration_since(at).unwrap_or_default();

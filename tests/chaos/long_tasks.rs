@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 use serde_json::{Value, json};
@@ -24,7 +25,7 @@ fn succeeds(cluster: &TestCluster, arguments: &[&str]) {
 }
 
 fn status(cluster: &TestCluster, task: &str) -> Value {
-    cluster.json(&["task", "status", task]).unwrap_or_default()
+    cluster.try_json(&["task", "status", task]).unwrap_or_default()
 }
 
 impl<'a> LongTasks<'a> {
@@ -43,7 +44,7 @@ impl<'a> LongTasks<'a> {
         }
         let tasks = ["w2", "w1"].map(|other| {
             succeeds(cluster, &["node", "cordon", other]);
-            let job = cluster.json(&["submit", "-t", TENANT, "long.json"]).unwrap();
+            let job = cluster.json(&["submit", "-t", TENANT, "long.json"]);
             let task = job["first_task"].as_str().unwrap().to_owned();
             wait_until("the long task runs", || status(cluster, &task)["tolerance_ms"].is_u64());
             succeeds(cluster, &["node", "uncordon", other]);

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::metrics::scrape;
 use grey_testkit::patience;
@@ -24,7 +25,8 @@ fn sum(metrics: &str, name: &str, label: &str) -> u64 {
 fn compare(cluster: &TestCluster) -> Option<Vec<(&'static str, u64, u64)>> {
     let nodes = cluster.rows(&["node", "list"]);
     let leader = nodes.iter().find(|node| node["leads"] == true)?["name"].as_str()?;
-    let (tenants, status) = (cluster.json(&["tenant", "list"])?, cluster.json(&["cluster", "status"])?);
+    let (tenants, status) =
+        (cluster.try_json(&["tenant", "list"])?, cluster.try_json(&["cluster", "status"])?);
     let jobs = cluster.rows(&["job", "list", "--state", "active", "--limit", "0"]);
     let tasks = |field: &str| {
         tenants.as_array().into_iter().flatten().filter_map(|tenant| tenant[field].as_u64()).sum::<u64>()

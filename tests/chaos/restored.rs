@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, free_port, wait_until};
 

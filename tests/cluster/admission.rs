@@ -1,5 +1,6 @@
 //! Refusals of submissions, as a user sees them.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 
 /// A client repeats a submission to a full queue for a minute. So this test begins before all others, by its name.

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::{ON_SMALL_DISK, TestCluster};
 use grey_testkit::machine::SmallDisk;
 use grey_testkit::metrics::scrape;
@@ -32,12 +33,12 @@ fn restart(cluster: &TestCluster, name: &str, command: Command) {
 
 /// The leader's status of backups.
 fn told(cluster: &TestCluster) -> Value {
-    cluster.json(&["cluster", "status"]).map(|status| status["backup"].clone()).unwrap_or_default()
+    cluster.try_json(&["cluster", "status"]).map(|status| status["backup"].clone()).unwrap_or_default()
 }
 
 /// The beginning of the names of the cluster's own files.
 fn prefix(cluster: &TestCluster) -> String {
-    let status = cluster.json(&["cluster", "status"]).unwrap();
+    let status = cluster.json(&["cluster", "status"]);
     format!("grey-{}-", &status["cluster"].as_str().unwrap()[..16])
 }
 
@@ -65,7 +66,7 @@ fn backup_keeps_newest_files_and_restores_on_new_server() {
     wait_until("it warns", || {
         told(&cluster)["warning"].as_str().is_some_and(|warning| warning.contains("No such file"))
     });
-    assert_eq!(cluster.grey(&["run", "--", "true"]).status, 0);
+    cluster.ok(&["run", "--", "true"]);
     assert!(cluster.said("s1").contains("backup failed; retrying in 1 s"), "{}", cluster.said("s1"));
     let doctor = cluster.grey(&["doctor"]);
     assert!(doctor.text.contains("BAD  backup    there is no backup in"), "{}", doctor.text);
@@ -103,7 +104,7 @@ fn backup_keeps_newest_files_and_restores_on_new_server() {
     cluster.kill_9("w1");
     let newest = backups(&to, &prefix).pop().unwrap();
     let (file, root_key) = (newest.to_str().unwrap(), cluster.path("s1/root.key"));
-    assert_eq!(cluster.grey(&["cluster", "snapshot", "--check", file]).status, 0);
+    cluster.ok(&["cluster", "snapshot", "--check", file]);
     let listen = cluster.address(2).trim_start_matches("https://").to_owned();
     let restore = ["cluster", "restore", file, "--root-key", root_key.to_str().unwrap(), "--name", "s2"];
     let ca = cluster.path("ca.pem");
@@ -157,7 +158,7 @@ fn follower_writes_backup_for_cluster_and_restart_keeps_schedule() {
         wait_until("whoever leads sees the backup", || told(&cluster)["last_ms"].is_u64());
     }
     // Then: no server has written another backup, although there was time for one.
-    assert!(cluster.json(&["cluster", "snapshot", "other.snapshot"]).is_some());
+    assert!(cluster.try_json(&["cluster", "snapshot", "other.snapshot"]).is_some());
     assert_eq!(backups(&to, &prefix).len(), 1);
     assert!(!has_written(&leads) && !has_written(followers[1]));
     // When: the server that wrote the backup is lost. Then: others write them.
@@ -179,8 +180,8 @@ fn backup_fails_for_lost_blobs_and_not_for_deleted_or_expired_ones() {
         cluster.grey(&["cluster", "retention", "--logs", "30d"]).status == 0
     });
     let log_of = |count: &str, task: &str| {
-        assert_eq!(cluster.grey(&["run", "--", "seq", count]).status, 0);
-        let result = cluster.json(&["task", "result", task]).unwrap();
+        cluster.ok(&["run", "--", "seq", count]);
+        let result = cluster.json(&["task", "result", task]);
         let digest = result["stdout"]["digest"].as_str().unwrap();
         cluster.path("s1/blobs").join(&digest[..2]).join(digest)
     };
@@ -193,7 +194,7 @@ fn backup_fails_for_lost_blobs_and_not_for_deleted_or_expired_ones() {
     };
     let (lost, _) = (log_of("5000", "t1"), log_of("6000", "t2"));
     assert_eq!(counts(&["all.snapshot"]), (2, 0));
-    assert_eq!(cluster.grey(&["job", "delete", "j2"]).status, 0);
+    cluster.ok(&["job", "delete", "j2"]);
     assert_eq!(counts(&["all.snapshot"]), (1, 0));
     assert!(!cluster.said("s1").contains("the backup lacks"), "{}", cluster.said("s1"));
 
@@ -215,8 +216,8 @@ fn backup_fails_for_lost_blobs_and_not_for_deleted_or_expired_ones() {
     assert_eq!(counts(&["--check", "all.snapshot.incomplete"]), (1, 1));
 
     // A log that has expired stays expired when the time is raised again.
-    assert_eq!(cluster.grey(&["cluster", "retention", "--now", "--logs", "1s"]).status, 0);
-    let scanned = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["looked_at_ms"].as_u64();
+    cluster.ok(&["cluster", "retention", "--now", "--logs", "1s"]);
+    let scanned = || cluster.json(&["cluster", "status"])["retention"]["looked_at_ms"].as_u64();
     wait_until("the log has expired", || {
         cluster.grey(&["task", "logs", "t1"]).errors.contains("kept for 1s")
     });
@@ -224,7 +225,7 @@ fn backup_fails_for_lost_blobs_and_not_for_deleted_or_expired_ones() {
         let before = scanned();
         wait_until("the collector has scanned", || scanned() != before);
     }
-    assert_eq!(cluster.grey(&["cluster", "retention", "--logs", "30d"]).status, 0);
+    cluster.ok(&["cluster", "retention", "--logs", "30d"]);
     assert_eq!(counts(&["all.snapshot"]), (0, 0));
 }
 
@@ -235,7 +236,7 @@ fn backup_fails_for_a_lost_file_of_items() {
     let task = serde_json::json!({ "command": ["true"], "each": { "files": "*.png" } });
     std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    cluster.ok(&["submit", "job.json"]);
     let missing = || {
         let ran = cluster.grey(&["cluster", "snapshot", "--json", "all.snapshot"]);
         serde_json::from_slice::<Value>(&ran.stdout).unwrap()["missing_contents"].as_u64()
@@ -341,19 +342,19 @@ fn backup_has_the_inputs_of_a_job_that_ends_while_it_is_written() {
     cluster.fill_state(24);
     let job = "version = 1\n[[task]]\ncommand = ['true']\ninputs = ['job.toml']\n";
     std::fs::write(cluster.path("job.toml"), job).unwrap();
-    let job = cluster.json(&["submit", "job.toml"]).unwrap()["job"].as_str().unwrap().to_owned();
+    let job = cluster.json(&["submit", "job.toml"])["job"].as_str().unwrap().to_owned();
     let (client, runtime, mut backup) = (cluster.client(1), grey_testkit::runtime(), Vec::new());
     let mut body = runtime.block_on(client.download("/v1/cluster/snapshot")).unwrap();
     // Paused downloads count against the limit of snapshots.
     let others = [(); 4].map(|()| runtime.block_on(client.download("/v1/cluster/snapshot")));
     assert_eq!(others.map(|other| other.is_ok()), [true, true, true, false]);
     // When: the job ends before the client reads the backup.
-    assert_eq!(cluster.grey(&["job", "cancel", &job]).status, 0);
+    cluster.ok(&["job", "cancel", &job]);
     while let Some(piece) = runtime.block_on(body.next()).unwrap() {
         backup.extend(piece);
     }
     std::fs::write(cluster.path("backup"), backup).unwrap();
-    let checked = cluster.json(&["cluster", "snapshot", "--check", "backup"]).unwrap();
+    let checked = cluster.json(&["cluster", "snapshot", "--check", "backup"]);
     assert_eq!(checked["contents"], 1, "{checked}");
 }
 
@@ -362,7 +363,7 @@ fn restored_lab_cluster_has_its_lab_root() {
     let cluster = TestCluster::laboratory();
     let paths = ["lab.snapshot", "s1/root.key"].map(|name| cluster.path(name));
     let [file, root_key] = paths.each_ref().map(|path| path.to_str().unwrap());
-    assert_eq!(cluster.grey(&["cluster", "snapshot", file]).status, 0);
+    cluster.ok(&["cluster", "snapshot", file]);
     cluster.kill_9("s1");
     let listen = cluster.address(1).trim_start_matches("https://").to_owned();
     let mut command = cluster.command(&["cluster", "restore", file, "--root-key", root_key, "--name", "s2"]);
@@ -384,7 +385,7 @@ fn restore_names_its_obstacles_and_can_keep_an_old_backup() {
     unfinished.lock().unwrap();
     assert!(cluster.grey(&["cluster", "snapshot", "old.snapshot"]).errors.contains("another command writes"));
     unfinished.unlock().unwrap();
-    assert_eq!(cluster.grey(&["cluster", "snapshot", "old.snapshot"]).status, 0);
+    cluster.ok(&["cluster", "snapshot", "old.snapshot"]);
     // It replaces neither a key nor the backup of another cluster.
     let released = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/4d711f0/cluster.tar.gz");
     let mut tar = Command::new("tar");
@@ -431,7 +432,7 @@ fn restore_names_its_obstacles_and_can_keep_an_old_backup() {
     std::fs::copy(cluster.path("s2/operator.token"), cluster.path("operator.token")).unwrap();
     cluster.start_server("s2");
     wait_until("logs stay for another day", || {
-        cluster.json(&["cluster", "retention"]).is_some_and(|times| times["logs_ms"] == 86_401_000)
+        cluster.try_json(&["cluster", "retention"]).is_some_and(|times| times["logs_ms"] == 86_401_000)
     });
 }
 
@@ -489,7 +490,7 @@ fn rotation_keeps_the_last_backup_with_a_lost_file_in_both_forms() {
             });
         }
         std::fs::remove_file(place(cluster.path("s1/blobs"), &logs[0])).unwrap();
-        assert_eq!(cluster.grey(&["job", "delete", "j2"]).status, 0);
+        cluster.ok(&["job", "delete", "j2"]);
         rotate();
         assert!(!shared(&logs[1]).exists(), "the file of the deleted job");
         let last = newest();
@@ -543,7 +544,7 @@ fn rotation_keeps_the_last_backup_with_a_lost_file_in_both_forms() {
 #[test]
 fn first_server_that_has_lost_its_log_founds_no_second_cluster() {
     let cluster = TestCluster::founded(1);
-    assert_eq!(cluster.grey(&["tenant", "create", "ada"]).status, 0);
+    cluster.ok(&["tenant", "create", "ada"]);
     cluster.kill_9("s1");
     let log = cluster.path("s1/log.redb");
     std::fs::rename(&log, cluster.path("log.redb")).unwrap();

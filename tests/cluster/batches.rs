@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use grey_api::{ErrorCode, batch, calls};
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{code, wait_until};
 use tokio::runtime::Runtime;

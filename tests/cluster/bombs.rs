@@ -1,6 +1,7 @@
 //! Tasks that use all that they can get: processes, memory and disk. Their worker stays in touch with the servers, and its
 //! other tasks go on.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{missing, wait_until};
 
@@ -16,11 +17,11 @@ fn bombs_delay_neither_heartbeats_of_their_worker_nor_other_tasks() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
-    let worker = || cluster.json(&["cluster", "status"]).unwrap()["workers"][0].clone();
+    let worker = || cluster.json(&["cluster", "status"])["workers"][0].clone();
     if worker()["sandbox"] != "limits" && worker()["sandbox"] != "full" {
         return missing("control-groups", &format!("the worker offers {}", worker()["sandbox"]));
     }
-    assert_eq!(cluster.grey(&["cluster", "isolation", "limits"]).status, 0);
+    cluster.ok(&["cluster", "isolation", "limits"]);
     let tasks = BOMBS.map(|(limit, script)| {
         format!("[[task]]\ncommand = ['sh', '-c', '{script}']\ncpu = '100m'\ntimeout = '10m'\n{limit}\n")
     });
@@ -30,7 +31,7 @@ fn bombs_delay_neither_heartbeats_of_their_worker_nor_other_tasks() {
     assert_eq!(ran.status, 0, "{}", ran.errors);
     let bombs = ran.text.trim().to_owned();
     // While they run, the servers hear from the worker, and short tasks end.
-    let counts = || cluster.json(&["job", "status", &bombs]).unwrap()["counts"].take();
+    let counts = || cluster.json(&["job", "status", &bombs])["counts"].take();
     let mut others = 0;
     wait_until("2 bombs have failed, and 2 other tasks have ended beside the third", || {
         let status = worker();
@@ -41,7 +42,7 @@ fn bombs_delay_neither_heartbeats_of_their_worker_nor_other_tasks() {
         others += u32::from(before["running"] != 0);
         others >= 2 && before["failed"] == 2 && counts()["running"] == 1
     });
-    assert_eq!(cluster.grey(&["job", "timeout", &bombs, "1ms"]).status, 0);
+    cluster.ok(&["job", "timeout", &bombs, "1ms"]);
     assert_eq!(cluster.grey(&["job", "wait", &bombs]).status, 1);
     // No attempt was repeated, as it would be after a loss of the worker.
     for task in cluster.rows(&["task", "list", "--job", &bombs]) {

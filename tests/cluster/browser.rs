@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, require, wait_until, without_ed25519};
 
@@ -58,7 +59,7 @@ fn client_without_ed25519_trusts_all_servers_by_one_file_after_each_rekey() {
         cluster.terminate(name);
         cluster.start_server(name);
     }
-    wait_until("a server leads", || cluster.json(&["cluster", "status"]).is_some());
+    wait_until("a server leads", || cluster.try_json(&["cluster", "status"]).is_some());
     for server in 1..=3 {
         assert_satisfied(&cluster, server, &ca_file);
     }

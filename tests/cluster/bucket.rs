@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use grey_api::{BlobParts, BlobRequest, ErrorCode, PartClient, PartError, calls};
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::bucket::TestBucket;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::python::installed;
@@ -38,7 +39,7 @@ fn start_worker(cluster: &TestCluster) {
 
 /// The token of a new tenant.
 fn tenant(cluster: &TestCluster, name: &str) -> String {
-    assert_eq!(cluster.grey(&["tenant", "create", name]).status, 0);
+    cluster.ok(&["tenant", "create", name]);
     cluster.grey(&["token", "create", name, "--role", "submitter", "-t", name]).text.trim().to_owned()
 }
 
@@ -89,7 +90,7 @@ fn content_bypasses_the_servers_and_leaves_the_bucket_with_its_job() {
     wait_until("the worker is back", || cluster.workers() == 1);
     let second = run("b");
     assert!(second.status == 0 && !second.errors.contains("sent"), "{}", second.errors);
-    assert_eq!(cluster.json(&["tenant", "show", "red"]).unwrap()["stored"]["inputs_bytes"], content.len());
+    assert_eq!(cluster.json(&["tenant", "show", "red"])["stored"]["inputs_bytes"], content.len());
     assert!(cluster.grey(&["cluster", "status"]).text.contains("content   in s3://grey/content\n"));
     // A client of an earlier release reads through the server.
     let read =
@@ -97,12 +98,12 @@ fn content_bypasses_the_servers_and_leaves_the_bucket_with_its_job() {
     assert!(read == output[9_000_000..] && cluster.blobs("s1") == 0);
     let objects = |content: &[u8]| bucket.keys_with(&Digest::of(content).to_string()).len();
     assert_eq!((objects(&output), objects(&content)), (4, 4));
-    assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
+    cluster.ok(&["job", "delete", "j1"]);
     wait_until("the output has left the bucket", || objects(&output) == 0);
     let urls = runtime().block_on(cluster.client(1).get::<BlobParts>("/v1/tasks/t1/outputs/0/parts"));
     assert!(urls.is_ok_and(|urls| urls.parts.is_empty()));
     assert_eq!((objects(&[&content, b"b".as_slice()].concat()), objects(&content)), (4, 4));
-    assert_eq!(cluster.grey(&["cluster", "retention", "--now", "--logs", "1s", "--results", "1s"]).status, 0);
+    cluster.ok(&["cluster", "retention", "--now", "--logs", "1s", "--results", "1s"]);
     wait_until("all output has expired", || bucket.keys_with("/task-").is_empty());
     assert_eq!(objects(&content), 4);
 }
@@ -141,7 +142,7 @@ fn tenant_gets_no_content_for_a_digest_alone_and_a_damaged_copy_is_sent_again() 
         command.env("GREY_TOKEN", &red).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
     let first = run();
-    wait_until("the job is there", || cluster.json(&["job", "status", "j1"]).is_some());
+    wait_until("the job is there", || cluster.try_json(&["job", "status", "j1"]).is_some());
     // When: another tenant writes other bytes under the digest.
     let (client, runtime) = (client(&cluster, 1, &blue), runtime());
     let blob =
@@ -233,18 +234,18 @@ fn attempt_waits_for_a_store_that_is_slow_and_restarts() {
         go.display()
     );
     let running = copying(&cluster, &waiting).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let state = || cluster.json(&["task", "status", "t1"]).unwrap()["state"].clone();
+    let state = || cluster.json(&["task", "status", "t1"])["state"].clone();
     wait_until("the task runs", || runs.exists() && state() == "running");
     bucket.kill_9();
     std::fs::write(go, "").unwrap();
     wait_until("the worker waits", || cluster.said("w1").contains("wait for the bucket"));
     assert_eq!(state(), "running");
     // The waiting attempt leaves the whole worker to others.
-    let cpus = format!("{}m", cluster.json(&["cluster", "status"]).unwrap()["workers"][0]["cpu_millicores"]);
+    let cpus = format!("{}m", cluster.json(&["cluster", "status"])["workers"][0]["cpu_millicores"]);
     assert_eq!(cluster.grey(&["run", "--cpu", &cpus, "--", "echo", "small"]).text, "small\n");
     bucket.restart();
     has_copy(&cluster, &finish(running), &[&content, b"a".as_slice()].concat());
-    assert_eq!(cluster.json(&["task", "status", "t1"]).unwrap()["attempt"], 1);
+    assert_eq!(cluster.json(&["task", "status", "t1"])["attempt"], 1);
 }
 
 #[test]
@@ -283,7 +284,7 @@ fn content_moves_from_disks_to_a_bucket_and_through_a_backup_to_another_prefix()
     cluster.start_server("s1");
     has_output();
     // A backup has the content, and a restore keeps away from the objects of the cluster that it copies.
-    assert_eq!(cluster.grey(&["cluster", "snapshot", "backup"]).status, 0);
+    cluster.ok(&["cluster", "snapshot", "backup"]);
     cluster.set_variables(Vec::new());
     assert!(refusal(2, Some(&join)).contains("server 1 keeps its files in s3://grey/content"));
     cluster.kill_9("s1");
@@ -303,8 +304,8 @@ fn check_names_the_job_of_a_damaged_object_and_repairs_it_from_a_backup() {
     let cluster = founded(&bucket, 1);
     start_worker(&cluster);
     let log = cluster.grey(&["run", "--", "seq", "300000"]).stdout;
-    assert_eq!(cluster.grey(&["cluster", "snapshot", "--strict", "all.snapshot"]).status, 0);
-    assert_eq!(cluster.grey(&["cluster", "check", "--quick"]).status, 0);
+    cluster.ok(&["cluster", "snapshot", "--strict", "all.snapshot"]);
+    cluster.ok(&["cluster", "check", "--quick"]);
     let keys = bucket.keys_with(&grey_proof::Digest::of(&log).to_string());
     assert!(!keys.is_empty() && keys.iter().all(|key| bucket.write(key, "spoiled")));
     let checked = cluster.grey(&["cluster", "check"]);

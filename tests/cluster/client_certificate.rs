@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, require, wait_until};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
@@ -52,7 +53,7 @@ fn strict_clients_accept_the_clusters_certificate_or_the_operators() {
     command.env("GREY_CERTIFICATE", cluster.path("own.pem"));
     command.env("GREY_CERTIFICATE_KEY", cluster.path("own.key"));
     cluster.spawn("s1", command);
-    wait_until("the server answers", || cluster.json(&["cluster", "status"]).is_some());
+    wait_until("the server answers", || cluster.try_json(&["cluster", "status"]).is_some());
 
     // Then: others trust that one, and Grey's own commands and nodes still the cluster's.
     assert_eq!(request(&address, &cluster.path("own.pem")).text, "200\n");
@@ -78,7 +79,7 @@ fn wrong_certificate_at_the_first_start_costs_no_feature_level() {
         .env("GREY_CERTIFICATE_KEY", cluster.path("s1/ca.pem"));
     assert!(!command.output().unwrap().status.success());
     cluster.start_server("s1");
-    let level = || cluster.json(&["cluster", "status"]).map(|status| status["feature_level"].clone());
+    let level = || cluster.try_json(&["cluster", "status"]).map(|status| status["feature_level"].clone());
     wait_until("the level is the newest", || level() == Some(grey_core::NEWEST_FEATURE_LEVEL.into()));
 }
 

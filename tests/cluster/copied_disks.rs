@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, finish, grey_binary, wait_until};
 
@@ -64,7 +65,7 @@ fn container_founds_no_cluster_beside_servers_that_respond() {
 fn founder_that_begins_again_ends_no_other_node() {
     let cluster = with_founding_files();
     cluster.start_worker("w1");
-    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
+    cluster.ok(&["run", "true"]);
     lose_disk_of_founder(&cluster);
     wait_until("the others lead", || cluster.grey(&["job", "list"]).status == 0);
     copy(&cluster, "founding", "s1");
@@ -95,13 +96,13 @@ fn worker_and_its_tasks_end_before_its_copy_runs_them() {
         lock.display(),
         started.display()
     );
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("alone", &script).to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", cluster.task_file("alone", &script).to_str().unwrap()]);
     wait_until("the task runs", || started.exists());
     cluster.restart_worker("clone");
     assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 0, "the attempts have overlapped");
     assert_eq!(cluster.status_of("w1"), Some(3));
     assert!(cluster.said("w1").contains("has started with a copy of"), "{}", cluster.said("w1"));
-    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
+    cluster.ok(&["run", "true"]);
 }
 
 #[test]
@@ -112,7 +113,7 @@ fn server_names_the_rollback_of_its_disk_without_flooding_its_log() {
     cluster.start_server("s3");
     // The leader may send its last entries again, which would fill a smaller gap.
     for tenant in ["red", "green", "blue"] {
-        assert_eq!(cluster.grey(&["tenant", "create", tenant]).status, 0);
+        cluster.ok(&["tenant", "create", tenant]);
         wait_until("all servers have the same state", || cluster.states_agree(3));
     }
     cluster.terminate("s3");

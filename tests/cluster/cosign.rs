@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{kill, wait_until};
 use serde_json::Value;

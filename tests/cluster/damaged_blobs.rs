@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 
@@ -38,7 +39,7 @@ fn worker_and_server_replace_damaged_copies() {
     run();
     std::fs::write(blob(&cluster, "w1", &content), "y".repeat(100_000)).unwrap();
     run();
-    assert_eq!(cluster.json(&["task", "status", "t2"]).unwrap()["attempt"], 1);
+    assert_eq!(cluster.json(&["task", "status", "t2"])["attempt"], 1);
     let leader = super::leader(&cluster).unwrap();
     damage_keeping_time(&blob(&cluster, &leader, &content));
     let followed = cluster.grey(&["task", "logs", "t1", "--follow"]);

@@ -1,5 +1,6 @@
 //! Deleted content disappears from every server, also from one that was down. Copies disappear from workers.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 
@@ -36,7 +37,7 @@ fn deleted_content_disappears_from_every_server_also_from_one_that_was_down() {
         _ => panic!("{leading} is none of the servers"),
     };
     cluster.kill_9(down);
-    let deleted = cluster.json(&["job", "delete", "j1"]).unwrap();
+    let deleted = cluster.json(&["job", "delete", "j1"]);
     assert_eq!(deleted["deleted_bytes"], 13_893);
     let refused = cluster.grey(&["task", "logs", "t1"]);
     assert!(refused.errors.contains("is deleted"), "{}", refused.errors);
@@ -76,15 +77,15 @@ fn worker_removes_its_copies_of_inputs_and_outputs_and_fetches_them_again() {
 fn new_server_says_that_records_have_expired() {
     // Given: a cluster whose first job has expired, and whose log is compacted.
     let cluster = TestCluster::founded(2);
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("old", "true").to_str().unwrap()]).status, 0);
-    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    cluster.ok(&["submit", cluster.task_file("old", "true").to_str().unwrap()]);
+    cluster.ok(&["job", "cancel", "j1"]);
     let retain = |time| {
         cluster.grey(&["cluster", "retention", "--now", "--history", time, "--logs", time, "--results", time])
     };
     let errors = |command: &[&str]| cluster.grey(command).errors;
     wait_until("the job is removed", || {
         retain("1s");
-        cluster.json(&["cluster", "status"]).unwrap()["retention"]["removed_segments"].as_u64() > Some(0)
+        cluster.json(&["cluster", "status"])["retention"]["removed_segments"].as_u64() > Some(0)
     });
     assert_eq!(retain("90d").status, 0);
     cluster.fill_log();
@@ -104,15 +105,15 @@ fn upload_with_the_content_of_a_deleted_job_stays() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     let printed = cluster.grey(&["run", "--", "seq", "5000"]).text;
-    assert_eq!(cluster.grey(&["run", "--", "seq", "6000"]).status, 0);
-    assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
+    cluster.ok(&["run", "--", "seq", "6000"]);
+    cluster.ok(&["job", "delete", "j1"]);
     wait_until("its content is removed", || cluster.blobs("s1") == 1);
     let client = cluster.client(1);
     let upload = client.post_bytes("/v1/blobs", "application/octet-stream", printed.into(), None);
     let _: grey_api::BlobCreated = grey_testkit::runtime().block_on(upload).unwrap();
     // When: another deletion causes a scan before a record names the upload.
-    let looked = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["blob_bytes"].as_u64();
-    assert_eq!(cluster.grey(&["job", "delete", "j2"]).status, 0);
+    let looked = || cluster.json(&["cluster", "status"])["retention"]["blob_bytes"].as_u64();
+    cluster.ok(&["job", "delete", "j2"]);
     wait_until("a scan has found only the upload", || looked() == Some(23_893));
 }
 
@@ -124,14 +125,14 @@ fn deletion_keeps_identical_uploads_when_inputs_have_a_short_retention() {
         cluster.grey(&["cluster", "retention", "--inputs", "24h"]).status == 0
     });
     let script = "seq 5000; seq 6000 >&2; seq 70000 >$GREY_OUT/x";
-    assert_eq!(cluster.grey(&["run", "--out", "x", "--", "sh", "-c", script]).status, 0);
+    cluster.ok(&["run", "--out", "x", "--", "sh", "-c", script]);
     let tenant = uploads::client(&cluster, 1, &uploads::limited_tenant(&cluster));
     for (client, last) in [(tenant, 5_000), (cluster.client(1), 6_000)] {
         let lines: String = (1..=last).map(|number: u32| number.to_string() + "\n").collect();
         runtime.block_on(client.post_blob(lines.into())).unwrap();
     }
-    assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
-    let looked = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["blob_bytes"].as_u64();
+    cluster.ok(&["job", "delete", "j1"]);
+    let looked = || cluster.json(&["cluster", "status"])["retention"]["blob_bytes"].as_u64();
     wait_until("a scan has removed only the output file", || looked() == Some(23_893 + 28_893));
 }
 
@@ -145,14 +146,14 @@ fn deletion_keeps_content_that_a_running_attempt_may_have_uploaded() {
     });
     let script = "seq 5000; seq 6000 >&2";
     let printed = cluster.grey(&["run", "--", "sh", "-c", script]).text;
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("slow", "sleep 600").to_str().unwrap()]).status, 0);
-    wait_until("it runs", || cluster.json(&["task", "status", "t2"]).unwrap()["state"] == "running");
+    cluster.ok(&["submit", cluster.task_file("slow", "sleep 600").to_str().unwrap()]);
+    wait_until("it runs", || cluster.json(&["task", "status", "t2"])["state"] == "running");
     // Once it is pruned, the server cannot tell this upload from that of the attempt, whose report is still to come.
     let client = uploads::client(&cluster, 1, &uploads::limited_tenant(&cluster));
     grey_testkit::runtime().block_on(client.post_blob(printed.into())).unwrap();
-    assert_eq!(cluster.grey(&["tenant", "prune", "red"]).status, 0);
-    assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
-    let looked = || cluster.json(&["cluster", "status"]).unwrap()["retention"]["blob_bytes"].as_u64();
+    cluster.ok(&["tenant", "prune", "red"]);
+    cluster.ok(&["job", "delete", "j1"]);
+    let looked = || cluster.json(&["cluster", "status"])["retention"]["blob_bytes"].as_u64();
     wait_until("a scan has removed only the other stream", || looked() == Some(23_893));
 }
 
@@ -166,7 +167,7 @@ fn attempts_on_a_worker_share_the_download_of_an_input() {
     std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
     let most = std::thread::scope(|scope| {
-        let job = scope.spawn(|| assert_eq!(cluster.grey(&["submit", "job.json", "--wait"]).status, 0));
+        let job = scope.spawn(|| cluster.ok(&["submit", "job.json", "--wait"]));
         let mut most = 0;
         while !job.is_finished() {
             let incoming = std::fs::read_dir(cluster.data_seen("w1").join("blobs/incoming"));

@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::switch::{Switch, Transfer};
 use grey_testkit::{finish, is_thorough, wait_until};
@@ -57,8 +58,9 @@ pub(super) fn storm(cluster: &TestCluster, switch: &Switch, more: &[Transfer]) {
                 client = submit();
             }
             // Each task gets a wait of its own.
-            let now =
-                cluster.json(&["job", "status", "j1"]).and_then(|job| job["counts"]["completed"].as_u64());
+            let now = cluster
+                .try_json(&["job", "status", "j1"])
+                .and_then(|job| job["counts"]["completed"].as_u64());
             let before = completed;
             completed = before.max(now.unwrap_or(0));
             switch.held().is_some() || completed > before
@@ -78,7 +80,7 @@ pub(super) fn storm(cluster: &TestCluster, switch: &Switch, more: &[Transfer]) {
         left.retain(|other| *other != transfer);
     }
     for task in ["t1", "t2"] {
-        let state = || Some(cluster.json(&["task", "status", task])?["state"].as_str()?.to_owned());
+        let state = || Some(cluster.try_json(&["task", "status", task])?["state"].as_str()?.to_owned());
         wait_until("the task has ended", || {
             !matches!(state().as_deref(), Some("pending" | "assigned" | "running"))
         });

@@ -1,13 +1,12 @@
 //! Workers that come and go on a real cluster: tokens for templates, leaving, expiry and the autoscaler.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 use serde_json::{Value, json};
 
 pub(super) fn succeeds(cluster: &TestCluster, line: &str) -> String {
-    let ran = cluster.grey(&line.split(' ').collect::<Vec<_>>());
-    assert_eq!(ran.status, 0, "{line}: {ran:?}");
-    ran.text.trim().to_owned()
+    cluster.ok(&line.split(' ').collect::<Vec<_>>()).trim().to_owned()
 }
 
 fn start(cluster: &TestCluster, name: &str, token: &str, options: &[&str]) {
@@ -22,7 +21,7 @@ fn submit(cluster: &TestCluster, task: Value) {
 }
 
 fn reason(cluster: &TestCluster, task: &str) -> String {
-    cluster.json(&["task", "explain", task]).unwrap_or_default()["reason"].to_string()
+    cluster.try_json(&["task", "explain", task]).unwrap_or_default()["reason"].to_string()
 }
 
 #[test]
@@ -74,7 +73,7 @@ fn worker_leaves_when_idle_and_at_its_deadline_and_joins_again_from_its_director
     start(&cluster, "w1", &token, &["--deadline", "15s"]);
     wait_until("the long task is too long", || reason(&cluster, "t2").contains("expected to take 3 h"));
     leaves();
-    let tasks = ["t2", "t3"].map(|task| cluster.json(&["task", "status", task]).unwrap());
+    let tasks = ["t2", "t3"].map(|task| cluster.json(&["task", "status", task]));
     assert_eq!(
         tasks.map(|task| format!("{} {}", task["state"], task["attempt"])),
         [r#""pending" 0"#, r#""pending" 1"#]

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{finish, wait_until};
 use serde_json::Value;
@@ -17,7 +18,7 @@ fn begun(cluster: &TestCluster) -> String {
     let job: Value = serde_json::from_slice(&ran.stdout).unwrap();
     let task = job["first_task"].as_str().unwrap().to_owned();
     wait_until("the task runs", || {
-        cluster.json(&["task", "status", &task]).is_some_and(|status| status["state"] == "running")
+        cluster.try_json(&["task", "status", &task]).is_some_and(|status| status["state"] == "running")
     });
     task
 }
@@ -50,7 +51,7 @@ fn program_inside_of_a_task_has_its_files_and_leaves_audit_records() {
     let expected =
         ["program head, exit_code 0", "program no-such-program, exit_code 127", "program sh, exit_code 5"];
     assert_eq!(ends(), expected);
-    assert_eq!(cluster.grey(&["task", "cancel", &task]).status, 0);
+    cluster.ok(&["task", "cancel", &task]);
     // A cancelled task runs until its worker has stopped it.
     assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 1);
     let ran = cluster.grey(&["task", "exec", &task, "--", "true"]);
@@ -115,7 +116,7 @@ fn programs_whose_users_do_not_read_delay_no_other_traffic_of_their_worker() {
         let [before, after] = [sent(), sent()];
         (before.status, after.status) == (0, 0) && before.text == after.text
     });
-    assert_eq!(cluster.json(&["task", "status", &task]).unwrap()["attempt"], 1);
+    assert_eq!(cluster.json(&["task", "status", &task])["attempt"], 1);
     for mut exec in stalled {
         exec.kill().unwrap();
         exec.wait().unwrap();

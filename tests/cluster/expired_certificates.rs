@@ -1,5 +1,6 @@
 //! A cluster that was off for so long that every certificate of its nodes has expired.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, wait_until};
 
@@ -16,9 +17,9 @@ fn cluster_with_expired_certificates_restarts_and_keeps_its_jobs() {
     wait_until("the worker is there", || cluster.workers() == 1);
     let ran = cluster.grey(&["run", "--", "echo", "before"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
-    assert_eq!(cluster.grey(&["node", "cordon", "w1"]).status, 0);
+    cluster.ok(&["node", "cordon", "w1"]);
     let file = cluster.task_file("waits", "echo after a month");
-    let submitted = cluster.json(&["submit", file.to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", file.to_str().unwrap()]);
     let waits = submitted["job"].as_str().unwrap();
     // When: everything is switched off, and on again a month later.
     for name in ALL {
@@ -36,19 +37,19 @@ fn cluster_with_expired_certificates_restarts_and_keeps_its_jobs() {
     // Then: it has the old job and runs the waiting one, whose proof holds.
     let logs = cluster.grey(&["job", "logs", "j1"]);
     assert!(logs.text.contains("before"), "{}{}", logs.text, logs.errors);
-    assert_eq!(cluster.grey(&["node", "uncordon", "w1"]).status, 0);
+    cluster.ok(&["node", "uncordon", "w1"]);
     let waited = cluster.grey(&["job", "wait", waits]);
     assert_eq!(waited.status, 0, "{}", waited.errors);
     let (proof, root) = (cluster.path("proof.json"), cluster.path("root.json"));
     let task = only_task(&cluster, waits)["id"].as_str().unwrap().to_owned();
-    assert_eq!(cluster.grey(&["task", "proof", &task, "--out", proof.to_str().unwrap()]).status, 0);
+    cluster.ok(&["task", "proof", &task, "--out", proof.to_str().unwrap()]);
     std::fs::write(&root, cluster.grey(&["cluster", "root"]).stdout).unwrap();
     let verified = cluster.grey(&["verify", "--root", root.to_str().unwrap(), proof.to_str().unwrap()]);
     assert_eq!(verified.status, 0, "{}{}", verified.text, verified.errors);
     // When: a worker is removed while it is off, and its certificate expires. Then: it learns of its removal
     // when it is back.
     cluster.terminate("w1");
-    assert_eq!(cluster.grey(&["node", "remove", "w1"]).status, 0);
+    cluster.ok(&["node", "remove", "w1"]);
     wait_until("it is forgotten", || cluster.node("w1").is_none());
     cluster.clock().set("w1", 2 * MONTH_S);
     cluster.restart_worker("w1");

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{finish, wait_until};
 
@@ -17,7 +18,7 @@ fn followed_log_continues_after_leader_loss_without_duplicates() {
     let script =
         format!("echo one; until test -e '{}'; do sleep 0.05; done; echo two; echo err >&2", go.display());
     let file = cluster.task_file("talks", &script);
-    let submitted = cluster.json(&["submit", file.to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", file.to_str().unwrap()]);
     assert_eq!(submitted["job"], "j1");
     wait_until("it has written something", || cluster.grey(&["task", "logs", "t1"]).text == "one\n");
     // When: it is followed, and the leader is lost.
@@ -73,7 +74,7 @@ fn slow_log_reader_receives_complete_output() {
     cluster.start_worker("w1");
     let script = format!("head -c {BYTES} /dev/zero | tr '\\0' x");
     let file = cluster.task_file("much", &script);
-    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap(), "--wait"]).status, 0);
+    cluster.ok(&["submit", file.to_str().unwrap(), "--wait"]);
     // When: the reader pauses for longer than the timeout for a lost node, as a pager does.
     let mut command = cluster.command(&["task", "logs", "t1"]);
     let mut reading = command.stdout(std::process::Stdio::piped()).spawn().unwrap();
@@ -92,7 +93,7 @@ fn download_of_a_log_outlasts_a_restart_of_the_only_server() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     let file = cluster.task_file("talks", &format!("head -c {BYTES} /dev/zero"));
-    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap(), "--wait"]).status, 0);
+    cluster.ok(&["submit", file.to_str().unwrap(), "--wait"]);
     let (mut command, told) = (cluster.command(&["task", "logs", "t1"]), cluster.path("told"));
     command.stdout(std::process::Stdio::piped()).stderr(File::create(&told).unwrap());
     let mut printing = command.spawn().unwrap();

@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use bytes::Bytes;
 use grey_api::ErrorCode;
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{code, finish, kill, wait_until};
 
@@ -16,11 +17,11 @@ fn task_keeps_running_when_the_leader_hangs() {
     cluster.start_worker("w1");
     let starts = cluster.path("starts");
     let file = cluster.task_file("long", &format!("echo >> '{}'; sleep 600", starts.display()));
-    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", file.to_str().unwrap()]);
     let started = || std::fs::read(&starts).map_or(0, |lines| lines.len());
     let survives = || {
         wait_until("the task runs, and all servers have the same state", || {
-            let task = cluster.json(&["task", "status", "t1"]);
+            let task = cluster.try_json(&["task", "status", "t1"]);
             let runs = |task: serde_json::Value| task["state"] == "running" && task["attempt"] == started();
             task.is_some_and(runs) && cluster.states_agree(3)
         });
@@ -30,8 +31,8 @@ fn task_keeps_running_when_the_leader_hangs() {
         std::thread::sleep(std::time::Duration::from_secs(5));
         kill(hung, "CONT");
         // The worker runs another task only after it has reported on the first.
-        assert_eq!(cluster.grey(&["run", "--cpu", "0.01", "--", "true"]).status, 0);
-        let task = cluster.json(&["task", "status", "t1"]).unwrap();
+        cluster.ok(&["run", "--cpu", "0.01", "--", "true"]);
+        let task = cluster.json(&["task", "status", "t1"]);
         task["state"] == "running" && task["attempt"] == before
     };
     // On a busy machine, an election can take longer than the lease.
@@ -59,7 +60,7 @@ fn streams_end_although_server_hangs(cluster: &TestCluster, server: &str) {
     let go = cluster.path("go");
     let script = format!("echo begun; until test -e '{}'; do sleep 0.05; done; echo over", go.display());
     let file = cluster.task_file("long", &script);
-    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", file.to_str().unwrap()]);
     let start = |arguments: &[&str]| {
         let mut command = cluster.command(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
@@ -94,8 +95,8 @@ fn uploads_downloads_and_cancels_are_repeated_when_the_leader_hangs() {
         leader(&cluster).as_deref() == Some("s3") && cluster.workers() == 1 && cluster.states_agree(3)
     });
     std::fs::write(cluster.path("input"), "x".repeat(300_000)).unwrap();
-    assert_eq!(cluster.grey(&["run", "--", "seq", "50000"]).status, 0);
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
+    cluster.ok(&["run", "--", "seq", "50000"]);
+    cluster.ok(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]);
     kill(cluster.process_id("s3"), "STOP");
     let commands: [&[&str]; 5] = [
         &["run", "--cpu", "0.01", "--in", "input", "--", "cat", "input", "input"],

@@ -1,5 +1,6 @@
 //! A server that was down for so long that the others have dropped log entries that it lacks.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 
@@ -58,7 +59,7 @@ fn server_catches_up_with_large_state_during_leader_change() {
     let away = ["s2", "s3"].into_iter().find(|name| Some((*name).to_owned()) != leader(&cluster)).unwrap();
     cluster.terminate(away);
     cluster.fill_state(state_mib());
-    let term = || cluster.json(&["cluster", "status"]).and_then(|status| status["term"].as_u64());
+    let term = || cluster.try_json(&["cluster", "status"]).and_then(|status| status["term"].as_u64());
     let before = term();
     // When: it is back, and jobs come in meanwhile.
     cluster.start_server(away);

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use grey_api::{BlobCreated, Client, ErrorCode, Trust};
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{finish, kill, wait_until};
 use tokio::sync::mpsc;
@@ -24,7 +25,7 @@ fn moved(cluster: &TestCluster) -> String {
 #[test]
 fn upload_survives_leadership_change_and_tenant_upload_must_retry() {
     let cluster = TestCluster::of_three();
-    assert_eq!(cluster.grey(&["tenant", "create", "red"]).status, 0);
+    cluster.ok(&["tenant", "create", "red"]);
     let made = cluster.grey(&["token", "create", "r", "--role", "submitter", "-t", "red"]);
     let operator = std::fs::read_to_string(cluster.path("operator.token")).unwrap();
     let tokens = [operator.trim().to_owned(), made.text.trim().to_owned()];
@@ -77,7 +78,7 @@ fn log_stream_waits_for_task_start_across_leadership_changes() {
     // Given: a client that follows a task which no worker can run yet.
     let cluster = TestCluster::of_three();
     let file = cluster.task_file("waits", "echo begun");
-    assert_eq!(cluster.json(&["submit", file.to_str().unwrap()]).unwrap()["job"], "j1");
+    assert_eq!(cluster.json(&["submit", file.to_str().unwrap()])["job"], "j1");
     let mut command = cluster.command(&["task", "logs", "t1", "--follow"]);
     let following = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let open = format!("/proc/{}/fd", following.id());
@@ -143,7 +144,7 @@ fn piped_tasks_are_accepted_once_although_leader_is_killed() {
 fn job_events_continue_when_servers_stop() {
     let cluster = TestCluster::of_three();
     let file = cluster.task_file("waits", "true");
-    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", file.to_str().unwrap()]);
     let mut command = cluster.command(&["job", "events", "j1", "-o", "jsonl"]);
     let mut following = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(following.stdout.take().unwrap()).lines().map(Result::unwrap);
@@ -169,8 +170,8 @@ fn worker_that_ends_during_an_election_returns_its_waiting_tasks() {
     let task = serde_json::json!({ "command": ["sleep", "600"], "count": count });
     std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
-    let assigned = || cluster.json(&["job", "status", "j1"]).map(|job| job["counts"]["assigned"] != 0);
+    cluster.ok(&["submit", "job.json"]);
+    let assigned = || cluster.try_json(&["job", "status", "j1"]).map(|job| job["counts"]["assigned"] != 0);
     let returns = || {
         wait_until("a task waits on the worker", || assigned() == Some(true) && cluster.states_agree(3));
         let killed = leader(&cluster).unwrap();
@@ -197,7 +198,7 @@ fn logs_continue_after_their_server_is_killed() {
     cluster.start_worker("w1");
     // The buffers of the connection hold less than this log.
     let file = cluster.task_file("long", "seq 4000000");
-    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap(), "--wait"]).status, 0);
+    cluster.ok(&["submit", file.to_str().unwrap(), "--wait"]);
     let mut logs = cluster.command(&["task", "logs", "t1"]);
     let mut logs = logs.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(logs.stdout.take().unwrap()).lines().map(Result::unwrap);
@@ -211,14 +212,11 @@ fn logs_continue_after_their_server_is_killed() {
 fn new_leader_knows_the_inputs_that_a_tenant_has_sent() {
     // Given: a submission whose input is sent, and which waits for room in the tenant's queue.
     let cluster = TestCluster::of_three();
-    assert_eq!(cluster.grey(&["tenant", "create", "red", "--queued", "1"]).status, 0);
+    cluster.ok(&["tenant", "create", "red", "--queued", "1"]);
     let token = cluster.grey(&["token", "create", "r", "--role", "submitter", "-t", "red"]).text;
     let job = "version = 1\n[[task]]\ncommand = ['cat', 'job.toml']\ninputs = ['job.toml']\n";
     std::fs::write(cluster.path("job.toml"), job).unwrap();
-    assert_eq!(
-        cluster.grey(&["submit", "-t", "red", cluster.task_file("first", "true").to_str().unwrap()]).status,
-        0
-    );
+    cluster.ok(&["submit", "-t", "red", cluster.task_file("first", "true").to_str().unwrap()]);
     let errors = cluster.path("errors");
     let mut command = cluster.command(&["submit", "job.toml"]);
     command.env("GREY_TOKEN", token.trim()).stdout(Stdio::piped());
@@ -227,7 +225,7 @@ fn new_leader_knows_the_inputs_that_a_tenant_has_sent() {
     wait_until("the input is sent", || said().contains("sent 1 file"));
     // When: another server leads before the queue has room.
     moved(&cluster);
-    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    cluster.ok(&["job", "cancel", "j1"]);
     // Then: the job is accepted without a second upload.
     assert_eq!(finish(submitting).text, "j2\n", "{}", said());
     assert_eq!(said().matches("sent 1 file").count(), 1, "{}", said());
@@ -242,7 +240,7 @@ fn events_of_a_tenant_have_new_jobs_after_a_transfer() {
 fn events_have_new_jobs_after_their_server_was_blocked() {
     events_have_new_jobs_after(|cluster| {
         let blocked = leader(cluster).unwrap();
-        assert_eq!(cluster.grey(&["node", "block", &blocked]).status, 0);
+        cluster.ok(&["node", "block", &blocked]);
         wait_until("2 voters remain", || cluster.voters() == 2);
     });
 }
@@ -256,12 +254,12 @@ fn events_have_new_jobs_after(change: impl FnOnce(&TestCluster)) {
     let mut listening = command.stderr(std::fs::File::create(&errors).unwrap()).spawn().unwrap();
     wait_until("it listens", || std::fs::read_to_string(&errors).unwrap().contains("listening"));
     // A stream can continue only after an event.
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("early", "true").to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", cluster.task_file("early", "true").to_str().unwrap()]);
     let has = |text| std::fs::read_to_string(&printed).unwrap().contains(text);
     wait_until("an event is printed", || has("j1 submitted"));
     change(&cluster);
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("late", "true").to_str().unwrap()]).status, 0);
-    assert_eq!(cluster.grey(&["job", "cancel", "j2"]).status, 0);
+    cluster.ok(&["submit", cluster.task_file("late", "true").to_str().unwrap()]);
+    cluster.ok(&["job", "cancel", "j2"]);
     wait_until("the events are printed", || has("j2 submitted") && has("j2 job ended"));
     listening.kill().unwrap();
     listening.wait().unwrap();
@@ -285,7 +283,7 @@ fn events_note_a_gap_before_their_first_event() {
 #[test]
 fn wait_for_a_task_outlasts_a_restart_of_the_only_server() {
     let cluster = TestCluster::founded(1);
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("waits", "exit 7").to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", cluster.task_file("waits", "exit 7").to_str().unwrap()]);
     let errors = cluster.path("errors");
     let says = |text| std::fs::read_to_string(&errors).unwrap().contains(text);
     let outlasts = || {
@@ -311,8 +309,8 @@ fn wait_for_a_task_outlasts_a_restart_of_the_only_server() {
 fn run_and_exec_succeed_during_transfers() {
     let cluster = TestCluster::of_three();
     cluster.start_worker("w1");
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
-    let runs = || cluster.json(&["task", "status", "t1"]).is_some_and(|task| task["state"] == "running");
+    cluster.ok(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]);
+    let runs = || cluster.try_json(&["task", "status", "t1"]).is_some_and(|task| task["state"] == "running");
     for _ in 0..5 {
         wait_until("the task runs", runs);
         let start = || {
@@ -325,7 +323,7 @@ fn run_and_exec_succeed_during_transfers() {
         let inside = cluster.grey(&["task", "exec", "t1", "--", "echo", "hi"]);
         // On a busy machine, the lease can end first.
         let has_restarted =
-            || cluster.json(&["task", "status", "t1"]).is_some_and(|task| task["attempt"] != 1);
+            || cluster.try_json(&["task", "status", "t1"]).is_some_and(|task| task["attempt"] != 1);
         wait_until(&format!("the task has restarted after {inside:?}"), || {
             (inside.status, inside.text.as_str()) == (0, "hi\n") || has_restarted()
         });
@@ -346,8 +344,8 @@ fn rerun_fetches_the_files_of_an_array_that_the_leader_lacks() {
     }
     let job = "version = 1\n[[task]]\neach = { files = '*.txt' }\ncommand = ['true']\n";
     std::fs::write(cluster.path("job.toml"), job).unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
-    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    cluster.ok(&["submit", "job.toml"]);
+    cluster.ok(&["job", "cancel", "j1"]);
     // When: this server leads.
     cluster.start_server(down);
     wait_until("it leads", || {
@@ -420,10 +418,10 @@ fn task_of_a_worker_that_is_being_removed_outlasts_a_transfer() {
         cluster.start_worker(&worker);
         let go = cluster.path(&task);
         let script = format!("until test -e '{}'; do sleep 0.05; done", go.display());
-        assert_eq!(cluster.grey(&["submit", cluster.task_file("long", &script).to_str().unwrap()]).status, 0);
-        let status = || cluster.json(&["task", "status", &task]).unwrap();
+        cluster.ok(&["submit", cluster.task_file("long", &script).to_str().unwrap()]);
+        let status = || cluster.json(&["task", "status", &task]);
         wait_until("the task runs", || status()["state"] == "running");
-        assert_eq!(cluster.grey(&["node", "remove", &worker]).status, 0);
+        cluster.ok(&["node", "remove", &worker]);
         moved(&cluster);
         std::fs::write(go, "").unwrap();
         wait_until("the attempt has ended", || status()["state"] != "running");
@@ -443,9 +441,9 @@ fn blocked_server_is_not_ready() {
         grey_testkit::runtime().block_on(client.with_retries(None).get_bytes("/health/ready")).is_ok()
     };
     wait_until("it is ready", is_ready);
-    assert_eq!(cluster.grey(&["node", "block", &format!("s{number}")]).status, 0);
+    cluster.ok(&["node", "block", &format!("s{number}")]);
     wait_until("it is not ready", || !is_ready());
-    assert_eq!(cluster.grey(&["node", "unblock", &format!("s{number}")]).status, 0);
+    cluster.ok(&["node", "unblock", &format!("s{number}")]);
     wait_until("it is ready again", is_ready);
 }
 
@@ -453,8 +451,7 @@ fn blocked_server_is_not_ready() {
 fn leader_that_is_removed_records_its_last_refusals() {
     let cluster = TestCluster::of_three();
     let leads = leader(&cluster).unwrap();
-    let token =
-        cluster.json(&["token", "create", "vera", "--role", "viewer", "--tenant", "default"]).unwrap();
+    let token = cluster.json(&["token", "create", "vera", "--role", "viewer", "--tenant", "default"]);
     let mut forbidden = cluster.command(&["tenant", "create", "red"]);
     assert!(
         !forbidden.env("GREY_TOKEN", token["token"].as_str().unwrap()).output().unwrap().status.success()

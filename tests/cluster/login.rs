@@ -7,6 +7,7 @@ use std::process::Stdio;
 
 use grey_api::{Client, ClientError, JobList, LoginRequest, RootLoginRequest, TokenCreated};
 use grey_proof::{Digest, SigningKey};
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::provider::{
     CLIENT, INSTALLED_CLIENT, INSTALLED_SECRET, Key, Provider, STRICT_CLIENT, forged, now_s,
@@ -49,7 +50,7 @@ impl Site {
         command.env("GREY_CONFIG", cluster.path("grey.toml"));
         cluster.spawn("s1", command);
         wait_until("the server leads", || leader(&cluster).is_some());
-        assert_eq!(cluster.grey(&["tenant", "create", "blue"]).status, 0);
+        cluster.ok(&["tenant", "create", "blue"]);
         Site { cluster, provider }
     }
 
@@ -154,7 +155,7 @@ fn mapped_login_needs_a_verified_name_and_covers_each_of_its_tokens() {
         [Some(1_501), Some(1_501), None]
     );
     assert!(site.cluster.grey(&["user", "list"]).errors.contains("have no user: corp:sub:u2"));
-    assert_eq!(site.cluster.grey(&["user", "unmap", "ada", "--login", "ada@corp.example"]).status, 0);
+    site.cluster.ok(&["user", "unmap", "ada", "--login", "ada@corp.example"]);
     assert_eq!(uid(earlier), None);
 }
 
@@ -453,7 +454,7 @@ fn root_key_creates_an_operator_token_after_the_last_one_was_revoked() {
     cluster.start_server("s1");
     wait_until("the server leads", || leader(&cluster).is_some());
     let founder = cluster.rows(&["token", "list"]).remove(0);
-    assert_eq!(cluster.grey(&["token", "revoke", founder["id"].as_str().unwrap()]).status, 0);
+    cluster.ok(&["token", "revoke", founder["id"].as_str().unwrap()]);
     let refused = cluster.grey(&["token", "list"]);
     assert!(refused.errors.contains("--root-key"), "{}", refused.errors);
 

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, kill, wait_until};
 use serde_json::Value;
@@ -61,12 +62,12 @@ fn removed_worker_is_forgotten_and_its_tasks_stay_provable() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
-    assert_eq!(cluster.grey(&["run", "--", "true"]).status, 0);
-    assert_eq!(cluster.grey(&["node", "remove", "w1"]).status, 0);
+    cluster.ok(&["run", "--", "true"]);
+    cluster.ok(&["node", "remove", "w1"]);
     wait_until("it is forgotten", || cluster.node("w1").is_none() && cluster.workers() == 0);
-    assert!(cluster.json(&["cluster", "status"]).unwrap()["workers"].as_array().unwrap().is_empty());
+    assert!(cluster.json(&["cluster", "status"])["workers"].as_array().unwrap().is_empty());
     // Newest first: the cluster forgot the node after its removal.
-    let records = cluster.json(&["audit", "list", "--action", "node"]).unwrap()["records"].clone();
+    let records = cluster.json(&["audit", "list", "--action", "node"])["records"].clone();
     assert_eq!(
         (&records[0]["action"], &records[1]["action"]),
         (&"node.forget".into(), &"node.remove".into())
@@ -82,7 +83,7 @@ fn removed_worker_is_forgotten_and_its_tasks_stay_provable() {
     let file = cluster.path("proof.json");
     let proved = cluster.grey(&["task", "proof", "t1", "--out", file.to_str().unwrap()]);
     assert_eq!(proved.status, 0, "{}", proved.errors);
-    assert_eq!(cluster.grey(&["run", "--", "true"]).status, 0);
+    cluster.ok(&["run", "--", "true"]);
 }
 
 #[test]
@@ -104,9 +105,8 @@ fn worker_that_drains_on_sigterm_lets_tasks_end_and_returns_the_others() {
     let job = serde_json::json!({ "version": 1, "task": scripts.map(task) });
     let file = cluster.path("job.json");
     std::fs::write(&file, job.to_string()).unwrap();
-    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
-    let counts =
-        |name: &str| cluster.json(&["job", "status", "j1"]).unwrap()["counts"][name].as_u64().unwrap();
+    cluster.ok(&["submit", file.to_str().unwrap()]);
+    let counts = |name: &str| cluster.json(&["job", "status", "j1"])["counts"][name].as_u64().unwrap();
     wait_until("both run", || counts("running") == 2);
     // When: the worker is told to end.
     kill(cluster.process_id("w1"), "TERM");
@@ -129,7 +129,7 @@ fn worker_that_drains_on_sigterm_lets_tasks_end_and_returns_the_others() {
 fn leader_log_names_operator_of_each_change() {
     // Given: an operator whose token has a name.
     let cluster = TestCluster::founded(1);
-    let token = cluster.json(&["token", "create", "carol", "--role", "operator"]).unwrap();
+    let token = cluster.json(&["token", "create", "carol", "--role", "operator"]);
     let as_carol = |arguments: &[&str]| {
         let mut command = cluster.command(arguments);
         let ran = command.env("GREY_TOKEN", token["token"].as_str().unwrap()).output().unwrap();
@@ -173,7 +173,7 @@ fn leadership_transfers_to_named_server_and_refuses_unfit_targets() {
     let again = cluster.grey(&["cluster", "transfer", others[1]]);
     assert!(again.status == 0 && again.errors.contains("already leads"), "{}", again.errors);
     // When: none is named.
-    let any = cluster.json(&["cluster", "transfer"]).expect("it is handed on");
+    let any = cluster.try_json(&["cluster", "transfer"]).expect("it is handed on");
     assert_ne!(any["name"], others[1]);
     assert_eq!(leader(&cluster).as_deref(), any["name"].as_str());
     // Then: a server that cannot lead is refused, with the reason.
@@ -192,7 +192,7 @@ fn leadership_transfers_to_named_server_and_refuses_unfit_targets() {
 
 /// Numbers of a job's tasks: waiting, assigned, running, completed.
 fn counts(cluster: &TestCluster, job: &str) -> [u64; 4] {
-    let status = cluster.json(&["job", "status", job]).unwrap_or_default();
+    let status = cluster.try_json(&["job", "status", job]).unwrap_or_default();
     ["pending", "assigned", "running", "completed"].map(|name| status["counts"][name].as_u64().unwrap_or(0))
 }
 
@@ -207,7 +207,7 @@ fn drained_worker_finishes_tasks_and_stays_cordoned_after_restart() {
     let task = serde_json::json!({ "name": "t", "command": ["sh", "-c", script], "count": 200 });
     let job = serde_json::json!({ "version": 1, "name": "many", "task": [task] });
     std::fs::write(cluster.path("many.json"), job.to_string()).unwrap();
-    let submitted = cluster.json(&["submit", cluster.path("many.json").to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", cluster.path("many.json").to_str().unwrap()]);
     let job = submitted["job"].as_str().unwrap().to_owned();
     wait_until("some run and others are held", || {
         let [_, assigned, running, _] = counts(&cluster, &job);
@@ -248,7 +248,7 @@ fn drained_worker_finishes_tasks_and_stays_cordoned_after_restart() {
     assert_eq!(counts(&cluster, &job)[3], running);
     let explained = cluster.grey(&["task", "explain", "t200"]);
     assert!(explained.text.contains("cordoned"), "{}", explained.text);
-    assert_eq!(cluster.grey(&["node", "uncordon", "w1"]).status, 0);
+    cluster.ok(&["node", "uncordon", "w1"]);
     let waited = cluster.grey(&["job", "wait", &job]);
     assert_eq!(waited.status, 0, "{}", waited.errors);
     // A server runs no tasks, so it cannot be cordoned.
@@ -275,12 +275,12 @@ fn event_stream_continues_after_its_server_is_lost() {
         ended.map(|event| event["job"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
     wait_until("it listens", || notes().contains("listening"));
-    assert_eq!(cluster.grey(&["run", "--", "true"]).status, 0);
+    cluster.ok(&["run", "--", "true"]);
     wait_until("the end of the first job is told", || ended() == ["j1"]);
     // When: the server from which the events come is killed.
     cluster.kill_9(&leader(&cluster).unwrap());
     wait_until("it listens to another", || notes().contains("listening again"));
-    assert_eq!(cluster.grey(&["run", "--", "true"]).status, 0);
+    cluster.ok(&["run", "--", "true"]);
     wait_until("the end of the second job is told", || ended() == ["j1", "j2"]);
     kill(i32::try_from(listener.id()).unwrap(), "INT");
     assert_eq!(listener.wait().unwrap().code(), Some(0));
@@ -309,7 +309,7 @@ fn server_is_blocked_only_while_a_majority_is_left() {
     assert!(refused.status != 0 && refused.errors.contains("1 of 3 voters"), "{}", refused.errors);
     let blocked = cluster.grey(&["node", "block", lost]);
     assert_eq!(blocked.status, 0, "{}", blocked.errors);
-    assert_eq!(cluster.grey(&["tenant", "create", "later"]).status, 0);
+    cluster.ok(&["tenant", "create", "later"]);
 }
 
 #[test]
@@ -324,7 +324,7 @@ fn last_server_that_answers_is_not_removed() {
     }
     let refused = cluster.grey(&["node", "remove", leading]);
     assert!(refused.status != 0 && refused.errors.contains("only lost servers"), "{}", refused.errors);
-    assert_eq!(cluster.grey(&["node", "remove", lost]).status, 0);
+    cluster.ok(&["node", "remove", lost]);
     wait_until("one server is left", || cluster.voters() == 1);
 }
 
@@ -332,12 +332,12 @@ fn last_server_that_answers_is_not_removed() {
 fn drain_fails_when_somebody_uncordons_the_worker() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]);
     wait_until("the task runs", || counts(&cluster, "j1")[2] == 1);
     let drained = std::thread::scope(|scope| {
         let draining = scope.spawn(|| cluster.grey(&["node", "drain", "w1", "--wait", "50s"]));
         wait_until("it is cordoned", || cluster.node("w1").is_some_and(|node| node["cordoned"] == true));
-        assert_eq!(cluster.grey(&["node", "uncordon", "w1"]).status, 0);
+        cluster.ok(&["node", "uncordon", "w1"]);
         draining.join().unwrap()
     });
     assert!(drained.status == 1 && drained.errors.contains("has uncordoned"), "{}", drained.errors);
@@ -349,7 +349,7 @@ fn drain_names_the_loss_of_the_worker_and_its_tasks_are_first_in_the_queue() {
     cluster.start_worker("w1");
     let task = "version = 1\n[[task]]\ncount = 1000\ncpu = 1\ncommand = ['sleep', '600']\n";
     std::fs::write(cluster.path("job.toml"), task).unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    cluster.ok(&["submit", "job.toml"]);
     wait_until("tasks run", || counts(&cluster, "j1")[2] > 0);
     let drained = std::thread::scope(|scope| {
         let draining = scope.spawn(|| cluster.grey(&["node", "drain", "w1", "--wait", "50s"]));
@@ -359,7 +359,7 @@ fn drain_names_the_loss_of_the_worker_and_its_tasks_are_first_in_the_queue() {
     });
     assert!(drained.errors.contains("the worker is lost"), "{}", drained.errors);
     assert!(!cluster.grey(&["node", "drain", "w1"]).errors.contains("the worker is lost"));
-    let ahead = |task| cluster.json(&["task", "explain", task]).unwrap()["ahead"].as_u64();
+    let ahead = |task| cluster.json(&["task", "explain", task])["ahead"].as_u64();
     assert_eq!([ahead("t1"), ahead("t1000")], [Some(0), Some(999)]);
 }
 
@@ -377,7 +377,7 @@ fn end_of_a_drain_gives_a_task_its_signal_and_returns_it() {
     });
     let file = cluster.path("job.json");
     std::fs::write(&file, serde_json::json!({ "version": 1, "task": [task] }).to_string()).unwrap();
-    assert_eq!(cluster.grey(&["submit", file.to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", file.to_str().unwrap()]);
     wait_until("the task has its handler", || cluster.path("ready").exists());
     kill(cluster.process_id("w1"), "TERM");
     assert_eq!(cluster.status_of("w1"), Some(0));
@@ -395,7 +395,7 @@ fn idle_worker_that_drains_on_sigterm_ends_without_a_server_and_keeps_its_name()
         cluster.command(&["worker", "--name", "other", "--label", "again=yes", "--drain-on-term", "1h"]);
     command.env("GREY_DATA", cluster.path("w1"));
     cluster.spawn("w1", command);
-    let worker = || cluster.json(&["cluster", "status"]).unwrap()["workers"][0].clone();
+    let worker = || cluster.json(&["cluster", "status"])["workers"][0].clone();
     wait_until("it is back", || worker()["labels"]["again"] == "yes");
     assert_eq!(worker()["name"], "w1");
     cluster.kill_9("s1");
@@ -407,7 +407,7 @@ fn idle_worker_that_drains_on_sigterm_ends_without_a_server_and_keeps_its_name()
 fn removal_does_not_lift_the_block_of_a_worker() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]);
     wait_until("the task runs", || counts(&cluster, "j1")[2] == 1);
     for order in ["block", "remove"] {
         assert_eq!(cluster.grey(&["node", order, "w1"]).status, 0, "{order}");
@@ -419,7 +419,7 @@ fn removal_does_not_lift_the_block_of_a_worker() {
 fn doctor_names_a_leaving_worker_and_drain_gives_up_at_a_server_that_hangs() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", cluster.task_file("long", "sleep 600").to_str().unwrap()]);
     wait_until("the task runs", || counts(&cluster, "j1")[2] == 1);
     let removed = cluster.grey(&["node", "remove", "w1"]);
     assert!(removed.status == 0 && removed.errors.contains("leaves once its attempts"), "{}", removed.errors);

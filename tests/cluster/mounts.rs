@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 
@@ -10,7 +11,7 @@ fn reason(cluster: &TestCluster, tenant: &str, mounts: &str) -> String {
     let task = format!(r#"{{"version":1,"task":[{{"command":["true"],"mounts":{mounts}}}]}}"#);
     let file = cluster.path("waits.json");
     std::fs::write(&file, task).unwrap();
-    let submitted = cluster.json(&["submit", "-t", tenant, file.to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", "-t", tenant, file.to_str().unwrap()]);
     let explained = cluster.grey(&["task", "explain", submitted["first_task"].as_str().unwrap()]);
     assert_eq!(explained.status, 0, "{}", explained.errors);
     explained.text
@@ -34,7 +35,7 @@ fn worker_shows_its_directory_to_its_tenants_while_it_exists() {
         return;
     }
     for tenant in ["ada", "bob"] {
-        assert_eq!(cluster.grey(&["tenant", "create", tenant]).status, 0);
+        cluster.ok(&["tenant", "create", tenant]);
     }
     let read =
         ["run", "-t", "ada", "--mount", "data=/data", "--", "sh", "-c", "cat /data/facts; touch /data/x"];

@@ -2,13 +2,14 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::forwarding::ECHO_SERVER;
-use grey_testkit::{Ran, finish, free_port, patience, require, wait_until};
+use grey_testkit::{RunsGrey, finish, free_port, patience, require, wait_until};
 
 use super::leader;
 
@@ -54,21 +55,17 @@ impl<'a> Balancer<'a> {
         let address = |number: &usize| self.cluster.address(*number).replace("https://", "");
         *self.servers.lock().unwrap() = numbers.iter().map(address).collect();
     }
+}
 
-    fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = self.cluster.command(arguments);
+impl RunsGrey for Balancer<'_> {
+    fn path(&self, name: &str) -> PathBuf {
+        self.cluster.path(name)
+    }
+
+    fn command_of(&self, program: &Path, arguments: &[&str]) -> Command {
+        let mut command = self.cluster.command_of(program, arguments);
         command.env("GREY_ADDR", &self.url).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
-    }
-
-    fn grey(&self, arguments: &[&str]) -> Ran {
-        Ran::of(self.command(arguments).output().unwrap())
-    }
-
-    fn ok(&self, arguments: &[&str]) -> String {
-        let ran = self.grey(arguments);
-        assert_eq!(ran.status, 0, "{arguments:?}: {}", ran.errors);
-        ran.text
     }
 }
 

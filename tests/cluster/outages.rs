@@ -3,6 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::metrics::scrape;
 use grey_testkit::switch::Weather;
@@ -20,7 +21,7 @@ fn with_worker() -> TestCluster {
 }
 
 fn status(cluster: &TestCluster, task: &str) -> Value {
-    cluster.json(&["task", "status", task]).unwrap_or_default()
+    cluster.try_json(&["task", "status", task]).unwrap_or_default()
 }
 
 /// Waits until an attempt has a tolerance of at least this length.
@@ -80,7 +81,7 @@ fn run_has_one_attempt_and_all_output_through_a_stopped_server_a_cut_link_and_a_
     std::thread::sleep(OUTAGE);
     writes(1);
     cluster.start_server("s1");
-    assert_eq!(cluster.grey(&["run", "--", "true"]).status, 0);
+    cluster.ok(&["run", "--", "true"]);
 
     cluster.kill_9("w1");
     disconnected(&cluster, "t1", true);
@@ -110,9 +111,9 @@ fn attempt_without_a_setting_outlives_a_restart_of_the_only_server_that_is_short
     cluster.terminate("s1");
     std::thread::sleep(OUTAGE);
     cluster.start_server("s1");
-    assert_eq!(cluster.grey(&["run", "--", "true"]).status, 0);
+    cluster.ok(&["run", "--", "true"]);
     create(&cluster, "go");
-    assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 0);
+    cluster.ok(&["job", "wait", "j1"]);
     assert_eq!(status(&cluster, "t1")["attempt"], 1);
 }
 
@@ -135,7 +136,7 @@ fn end_of_the_tolerance_sends_sigterm_then_sigkill_before_the_task_runs_elsewher
     assert!(terminated_ms - first[0] > 6_000, "it ended long before its tolerance");
     assert!(last_ms > terminated_ms + 500, "it got no grace");
     assert!(last_ms < times("alive.2")[0], "they ran at the same time");
-    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    cluster.ok(&["job", "cancel", "j1"]);
 }
 
 #[test]
@@ -148,8 +149,8 @@ fn cancel_and_timeout_from_the_outage_reach_a_returning_worker() {
     }
     cut(&cluster, true);
     disconnected(&cluster, "t1", true);
-    assert_eq!(cluster.grey(&["task", "cancel", "t1"]).status, 0);
-    assert_eq!(cluster.grey(&["task", "timeout", "t2", "1s"]).status, 0);
+    cluster.ok(&["task", "cancel", "t1"]);
+    cluster.ok(&["task", "timeout", "t2", "1s"]);
     assert!(!cluster.path("stopped.t1").exists());
     cut(&cluster, false);
     assert_eq!(cluster.grey(&["job", "wait", "j1"]).status, 1);
@@ -160,8 +161,8 @@ fn cancel_and_timeout_from_the_outage_reach_a_returning_worker() {
 #[test]
 fn wait_is_shown_outlasts_block_and_remove_and_ends_when_the_machine_is_declared_off() {
     let cluster = with_worker();
-    assert_eq!(cluster.grey(&["tenant", "disconnect", "default", "--default", "2h"]).status, 0);
-    assert_eq!(cluster.grey(&["cluster", "disconnect", "--max", "1h"]).status, 0);
+    cluster.ok(&["tenant", "disconnect", "default", "--default", "2h"]);
+    cluster.ok(&["cluster", "disconnect", "--max", "1h"]);
     submit(&cluster, "touch begun.$GREY_ATTEMPT; exec sleep 600", json!({}));
     tolerates(&cluster, "t1", 3_600_000);
     assert_eq!(status(&cluster, "t1")["tolerance_ms"], 3_600_000);
@@ -180,23 +181,23 @@ fn wait_is_shown_outlasts_block_and_remove_and_ends_when_the_machine_is_declared
     assert!(scrape(cluster.metrics_port("s1")).contains("grey_disconnected_attempts 1\n"));
 
     cluster.start_worker("w2");
-    assert_eq!(cluster.grey(&["node", "block", "w1"]).status, 0);
+    cluster.ok(&["node", "block", "w1"]);
     let removal = cluster
         .command(&["node", "remove", "w1"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    assert_eq!(cluster.grey(&["run", "--", "sleep", "4"]).status, 0);
+    cluster.ok(&["run", "--", "sleep", "4"]);
     assert!(status(&cluster, "t1")["disconnected"].is_object() && !cluster.path("begun.2").exists());
 
     kill(shim, "KILL");
-    assert_eq!(cluster.grey(&["node", "declare-off", "w1"]).status, 0);
+    cluster.ok(&["node", "declare-off", "w1"]);
     created(&cluster, "begun.2");
     assert_eq!(finish(removal).status, 0);
     let records = cluster.rows(&["audit", "list", "--limit", "100"]);
     assert!(records.iter().any(|record| record["action"] == "node.declare_off"), "{records:?}");
-    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    cluster.ok(&["job", "cancel", "j1"]);
 }
 
 #[test]
@@ -212,5 +213,5 @@ fn wait_ends_when_the_worker_returns_without_the_attempt() {
     disconnected(&cluster, "t1", true);
     cluster.restart_worker("w1");
     created(&cluster, "begun.2");
-    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
+    cluster.ok(&["job", "cancel", "j1"]);
 }

@@ -1,5 +1,6 @@
 //! Owners of workers on a real cluster: their tokens, their proofs, and the lists of tenants.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, wait_until};
 use serde_json::{Value, json};
@@ -66,7 +67,7 @@ fn list_of_a_tenant_holds_for_its_tasks_and_its_cache_and_only_its_admin_sets_it
     };
     submit();
     let of_cloud = output("t1");
-    let worker = &cluster.json(&["cluster", "status"]).unwrap()["workers"][0];
+    let worker = &cluster.json(&["cluster", "status"])["workers"][0];
     assert_eq!((&worker["labels"], &worker["owner"]), (&json!({ "pool": "a" }), &json!("cloud")));
     // When: the tenant's admin permits only another owner.
     assert_ne!(as_admin("tenant owners ada lab").status, 0);
@@ -94,9 +95,9 @@ fn results_of_workers_that_have_left_keep_their_proof_owner_and_cache_hit_on_new
     let run = |format: &str| {
         let job = json!({ "version": 1, "task": [{ "command": ["date", format], "cache": "always" }] });
         std::fs::write(cluster.path("job.json"), job.to_string()).unwrap();
-        let task = cluster.json(&["submit", "job.json"]).unwrap()["first_task"].as_str().unwrap().to_owned();
+        let task = cluster.json(&["submit", "job.json"])["first_task"].as_str().unwrap().to_owned();
         wait_until("the task completes", || {
-            cluster.json(&["task", "status", &task]).unwrap_or_default()["state"] == "completed"
+            cluster.try_json(&["task", "status", &task]).unwrap_or_default()["state"] == "completed"
         });
         std::fs::write(cluster.path("proof.json"), succeeds(&cluster, &format!("task proof {task}")))
             .unwrap();

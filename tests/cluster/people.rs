@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::shell::{bash, with_slurm_commands};
 use grey_testkit::wait_until;
@@ -18,7 +19,7 @@ const HELPERS: &str = r#"
 
 fn with_lab(cluster: TestCluster) -> TestCluster {
     cluster.start_worker("w1");
-    assert_eq!(cluster.grey(&["tenant", "create", "lab"]).status, 0);
+    cluster.ok(&["tenant", "create", "lab"]);
     cluster
 }
 
@@ -120,7 +121,7 @@ fn upgrade_turns_ownership_on_and_leaves_everybody_their_earlier_work() {
     // The command changes nothing until the server has reported its new version.
     wait_until("the level has risen", || {
         cluster
-            .json(&["cluster", "upgrade"])
+            .try_json(&["cluster", "upgrade"])
             .is_some_and(|now| now["feature_level"] == grey_core::SAFETY_LEVEL)
     });
     let after = r#"

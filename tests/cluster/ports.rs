@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::forwarding::{ECHO_SERVER, forwarded};
 use grey_testkit::{Home, finish, free_port, require, wait_until};
@@ -18,7 +19,7 @@ fn port_carries_connections_leaves_audit_records_and_ends_with_the_task() {
     cluster.start_worker("w1");
     let task = json!({ "command": ["python3", "-c", ECHO_SERVER, port] });
     std::fs::write(cluster.path("job.json"), json!({ "version": 1, "task": [task] }).to_string()).unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    cluster.ok(&["submit", "job.json"]);
     let forwarding = forwarded(cluster.command(&["task", "port", "t1", &format!("0:{port}")]));
     wait_until("the audit log names the port", || {
         let records = cluster.rows(&["audit", "list", "--limit", "100"]);
@@ -28,7 +29,7 @@ fn port_carries_connections_leaves_audit_records_and_ends_with_the_task() {
     });
     let busy = cluster.grey(&["task", "port", "t1", &port]);
     assert!(busy.status != 0 && busy.errors.contains("chooses a free local port"), "{busy:?}");
-    assert_eq!(cluster.grey(&["task", "timeout", "t1", "1ms"]).status, 0);
+    cluster.ok(&["task", "timeout", "t1", "1ms"]);
     assert_eq!(finish(forwarding).status, 0);
     assert!(cluster.grey(&["task", "proof", "t1"]).text.contains("process+entered"));
     let late = cluster.grey(&["task", "port", "t1", "0:80"]);
@@ -42,7 +43,7 @@ fn forwarded_port_answers_another_unix_user_only_at_an_address_beyond_loopback()
     }
     let home = Home::new();
     let port = free_port().to_string();
-    assert_eq!(home.grey(&["run", "--detach", "--", "python3", "-c", ECHO_SERVER, &port]).status, 0);
+    home.ok(&["run", "--detach", "--", "python3", "-c", ECHO_SERVER, &port]);
     for (address, of_other_user) in [("127.0.0.1", ""), ("127.0.0.2", ""), ("0.0.0.0", "hello\n")] {
         let mut command = home.command(&["task", "port", "t1", &format!("0:{port}"), "--address", address]);
         let mut forwarding = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();

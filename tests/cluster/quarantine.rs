@@ -1,5 +1,6 @@
 //! Quarantine of workers: after a single loss and on an operator's order, and not after a loss of all workers at once.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 
@@ -44,15 +45,14 @@ fn workers_returning_after_cluster_outage_skip_quarantine() {
 fn an_operator_puts_workers_into_quarantine_and_releases_them() {
     let cluster = with_workers();
     for worker in ["w1", "w2"] {
-        let ordered = cluster.json(&["node", "quarantine", worker]).unwrap();
+        let ordered = cluster.json(&["node", "quarantine", worker]);
         assert_eq!(ordered["health"], "quarantined", "{ordered}");
         assert!(cluster.grey(&["node", "list"]).text.contains("present, quarantined"));
     }
-    let submitted =
-        cluster.json(&["submit", cluster.task_file("waits", "echo ran").to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", cluster.task_file("waits", "echo ran").to_str().unwrap()]);
     let job = submitted["job"].as_str().unwrap();
-    assert_eq!(cluster.json(&["job", "status", job]).unwrap()["counts"]["pending"], 1);
-    let released = cluster.json(&["node", "release", "w2"]).unwrap();
+    assert_eq!(cluster.json(&["job", "status", job])["counts"]["pending"], 1);
+    let released = cluster.json(&["node", "release", "w2"]);
     assert_eq!(released["health"], "active", "{released}");
     let waited = cluster.grey(&["job", "wait", job]);
     assert_eq!(waited.status, 0, "{}", waited.errors);
@@ -64,7 +64,7 @@ fn an_operator_puts_workers_into_quarantine_and_releases_them() {
 #[test]
 fn status_and_doctor_tell_a_blocked_worker_from_a_lost_one() {
     let cluster = with_workers();
-    assert_eq!(cluster.grey(&["node", "block", "w1"]).status, 0);
+    cluster.ok(&["node", "block", "w1"]);
     let status = cluster.grey(&["cluster", "status"]).text;
     assert!(status.lines().any(|line| line.starts_with("w1 ") && line.contains("blocked")), "{status}");
     assert!(status.contains("blob(s), measured ") || status.contains("not measured yet"), "{status}");

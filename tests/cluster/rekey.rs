@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{finish, wait_until};
 use serde_json::Value;
@@ -13,7 +14,7 @@ use super::leader;
 
 /// The issuing key as the cluster's status has it.
 fn issuing_key(cluster: &TestCluster) -> Value {
-    cluster.json(&["cluster", "status"]).map(|status| status["issuing_key"].clone()).unwrap_or_default()
+    cluster.try_json(&["cluster", "status"]).map(|status| status["issuing_key"].clone()).unwrap_or_default()
 }
 
 /// The certificate of the issuing key that a node's certificates come from.
@@ -117,7 +118,7 @@ fn rekey_renews_certificates_of_all_nodes_and_old_proofs_stay_valid() {
     wait_for_next(&cluster, &["s1", "s4", "w1", "w2"], &first);
     // When: a server is removed. Then: the status warns that it knows the key, until the next key, which it
     // does not get.
-    assert_eq!(cluster.grey(&["node", "remove", "s4"]).status, 0);
+    cluster.ok(&["node", "remove", "s4"]);
     wait_until("it is gone", || cluster.node("s4").is_none());
     cluster.kill_9("s4");
     let status = cluster.grey(&["cluster", "status"]);
@@ -308,7 +309,7 @@ fn rekey_asks_again_if_the_leader_changes_before_the_key_is_certified() {
     let running = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut pipe = File::options().write(true).open(&root_key).unwrap();
     std::fs::rename(cluster.path("root.key"), &root_key).unwrap();
-    assert_eq!(cluster.grey(&["cluster", "transfer"]).status, 0);
+    cluster.ok(&["cluster", "transfer"]);
     pipe.write_all(&std::fs::read(&root_key).unwrap()).unwrap();
     drop(pipe);
     let ran = finish(running);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::metrics::scrape;
 use grey_testkit::user::User;
@@ -64,7 +65,7 @@ fn wrong_result(cluster: &TestCluster) -> (String, Value) {
     std::thread::scope(|scope| {
         let run = scope.spawn(|| cluster.runs(&command));
         wait_until("it runs", || {
-            cluster.json(&["task", "status", "t6"]).is_some_and(|task| task["state"] == "running")
+            cluster.try_json(&["task", "status", "t6"]).is_some_and(|task| task["state"] == "running")
         });
         cluster.runs("grey node uncordon w1 w2 w3; touch gate");
         assert_eq!(run.join().unwrap(), "41\n");

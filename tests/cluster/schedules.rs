@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 

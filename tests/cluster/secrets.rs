@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{finish, wait_until};
 
@@ -64,7 +65,7 @@ fn disks_snapshots_logs_and_listings_have_no_value_and_tasks_wait_for_the_key() 
 
     // When: tasks use the secret at each level that this machine enforces.
     let digest = grey_proof::Digest::of(VALUE.as_bytes()).to_string();
-    let status = cluster.json(&["cluster", "status"]).unwrap();
+    let status = cluster.json(&["cluster", "status"]);
     let is_full = status["workers"][0]["sandbox"] == "full";
     for level in ["process-group", "full"].into_iter().take(1 + usize::from(is_full)) {
         let given = ["run", "--sandbox", level, "--secret", "DB_PASSWORD", "--secret-file", "DB_PASSWORD"];
@@ -77,12 +78,12 @@ fn disks_snapshots_logs_and_listings_have_no_value_and_tasks_wait_for_the_key() 
     let task = "version = 1\n[[task]]\ncommand = [\"sh\", \"-c\", \"touch $GREY_OUT/a; sleep 600\"]\n\
                 secrets = [\"DB_PASSWORD\"]\nsecret_files = [\"DB_PASSWORD\"]\n";
     std::fs::write(&long, task).unwrap();
-    let job = cluster.json(&["submit", long.to_str().unwrap()]).unwrap()["job"].as_str().unwrap().to_owned();
+    let job = cluster.json(&["submit", long.to_str().unwrap()])["job"].as_str().unwrap().to_owned();
     wait_until("the long task runs", || {
         cluster.rows(&["task", "list", "--job", &job]).first().is_some_and(|task| task["state"] == "running")
     });
     let snapshot = cluster.path("cluster.snapshot");
-    assert_eq!(cluster.grey(&["cluster", "snapshot", snapshot.to_str().unwrap()]).status, 0);
+    cluster.ok(&["cluster", "snapshot", snapshot.to_str().unwrap()]);
 
     // Then: no file has the value, and the key is only in the operator's file.
     assert_eq!(files_with(&cluster.path(""), VALUE), [] as [PathBuf; 0]);
@@ -103,7 +104,7 @@ fn disks_snapshots_logs_and_listings_have_no_value_and_tasks_wait_for_the_key() 
     assert_eq!((&listed[0]["name"], &listed[0]["version"]), (&"DB_PASSWORD".into(), &1.into()));
     let audited = cluster.grey(&["audit", "list", "--json"]).text;
     assert!(audited.contains("secret.set") && audited.contains("secret DB_PASSWORD"), "{audited}");
-    assert_eq!(cluster.grey(&["job", "cancel", &job]).status, 0);
+    cluster.ok(&["job", "cancel", &job]);
 
     // When: all servers start without the key file.
     cluster.terminate("s2");
@@ -114,7 +115,7 @@ fn disks_snapshots_logs_and_listings_have_no_value_and_tasks_wait_for_the_key() 
     let short = cluster.path("short.toml");
     std::fs::write(&short, "version = 1\n[[task]]\ncommand = [\"true\"]\nsecrets = [\"DB_PASSWORD\"]\n")
         .unwrap();
-    let submitted = cluster.json(&["submit", short.to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", short.to_str().unwrap()]);
     let task = submitted["first_task"].as_str().unwrap().to_owned();
 
     // Then: the task waits, and everything says why. Other tasks run.
@@ -126,7 +127,7 @@ fn disks_snapshots_logs_and_listings_have_no_value_and_tasks_wait_for_the_key() 
     });
     let doctor = cluster.grey(&["doctor"]);
     assert!(doctor.status == 1 && doctor.text.contains("no server has their key"), "{}", doctor.text);
-    assert_eq!(cluster.grey(&["run", "--", "true"]).status, 0);
+    cluster.ok(&["run", "--", "true"]);
     let refused = cluster.grey(&["secret", "set", "OTHER", "--from-file", "short.toml"]);
     assert!(refused.status == 3 && refused.errors.contains("key"), "{}", refused.errors);
 
@@ -134,7 +135,7 @@ fn disks_snapshots_logs_and_listings_have_no_value_and_tasks_wait_for_the_key() 
     cluster.terminate("s2");
     start_with_key(&cluster, 2);
     wait_until("the task has run", || {
-        cluster.json(&["task", "status", &task]).is_some_and(|task| task["state"] == "completed")
+        cluster.try_json(&["task", "status", &task]).is_some_and(|task| task["state"] == "completed")
     });
 }
 

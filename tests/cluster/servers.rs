@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::falsify::falsify;
 use grey_testkit::metrics::scrape;
@@ -33,7 +34,7 @@ fn a_killed_server_is_seen_as_lost_everywhere_until_it_is_back() {
         leader(&cluster).as_deref() == Some(leads.as_str())
     });
     wait_until("all are in step", || {
-        cluster.json(&["cluster", "status"]).is_some_and(|status| status["losses_tolerated"] == 1)
+        cluster.try_json(&["cluster", "status"]).is_some_and(|status| status["losses_tolerated"] == 1)
     });
     let well = cluster.grey(&["cluster", "status"]);
     assert!(well.text.contains("servers   the loss of 2 more servers stops the cluster\n"), "{}", well.text);
@@ -43,14 +44,14 @@ fn a_killed_server_is_seen_as_lost_everywhere_until_it_is_back() {
     let killed = Instant::now();
     wait_until("it is listed as lost", || state(&cluster, gone) == Some(json!("lost")));
     assert!(killed.elapsed() < SECONDS, "{:?}", killed.elapsed());
-    assert_eq!(cluster.grey(&["tenant", "create", "meanwhile"]).status, 0);
+    cluster.ok(&["tenant", "create", "meanwhile"]);
 
     // Then: every view names the lost server, and the effect of another loss.
     let listed = cluster.grey(&["node", "list"]).text;
     assert!(listed.contains("lost for "), "{listed}");
     let found = cluster.node(gone).unwrap()["replication"].clone();
     assert!(found["since_ms"].as_u64() > Some(0) && found["behind_entries"].as_u64() > Some(0), "{found}");
-    let status = cluster.json(&["cluster", "status"]).unwrap();
+    let status = cluster.json(&["cluster", "status"]);
     assert_eq!((&status["losses_tolerated"], status["servers"].as_array().unwrap().len()), (&json!(0), 3));
     let says = "the loss of 1 more server stops the cluster";
     let status = cluster.grey(&["cluster", "status"]).text;
@@ -76,8 +77,8 @@ fn a_killed_server_is_seen_as_lost_everywhere_until_it_is_back() {
     // When: it is back. Then: it is in step again, and the log has exactly one line per change.
     cluster.start_server(gone);
     wait_until("it follows", || state(&cluster, gone) == Some(json!("in_step")));
-    assert_eq!(cluster.json(&["cluster", "status"]).unwrap()["losses_tolerated"], 1);
-    assert_eq!(cluster.grey(&["doctor"]).status, 0);
+    assert_eq!(cluster.json(&["cluster", "status"])["losses_tolerated"], 1);
+    cluster.ok(&["doctor"]);
     let said = cluster.said(&leads);
     let lines = |what: &str| said.lines().filter(|line| line.contains(what) && line.contains(gone)).count();
     assert_eq!((lines("a server is lost"), lines("a server is in step again")), (1, 1), "{said}");
@@ -106,7 +107,7 @@ fn spare_replaces_lost_server_and_returning_server_becomes_spare() {
     cluster.kill_9(gone);
     wait_until("the spare votes", || keeps_up("s4")["votes"] == true && keeps_up(gone)["votes"] == false);
     wait_until("another one may be lost", || {
-        cluster.json(&["cluster", "status"]).is_some_and(|status| status["losses_tolerated"] == 1)
+        cluster.try_json(&["cluster", "status"]).is_some_and(|status| status["losses_tolerated"] == 1)
     });
     assert_eq!(cluster.voters(), 3);
     // When: it is back after all. Then: it is the spare, until an operator promotes it.
@@ -166,7 +167,7 @@ fn server_with_diverged_state_exits_and_refuses_to_restart() {
         again.errors
     );
     // The other servers continue.
-    assert_eq!(cluster.grey(&["tenant", "create", "after"]).status, 0);
+    cluster.ok(&["tenant", "create", "after"]);
 }
 
 #[test]
@@ -217,12 +218,12 @@ fn replaced_server_leaves_all_blobs_to_its_successor() {
     let cluster = TestCluster::founded(2);
     cluster.start_worker("w1");
     let script = "cd $GREY_OUT; for n in $(seq 200); do seq $n 3000 > $n; done";
-    assert_eq!(cluster.grey(&["run", "--out", "*", "--", "sh", "-c", script]).status, 0);
+    cluster.ok(&["run", "--out", "*", "--", "sh", "-c", script]);
     cluster.terminate("w1");
     std::fs::write(cluster.path("item.txt"), "an item").unwrap();
     let job = "version = 1\n[[task]]\neach = { files = 'item.txt' }\ncommand = ['true']\n";
     std::fs::write(cluster.path("job.toml"), job).unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    cluster.ok(&["submit", "job.toml"]);
     let blobs = cluster.blobs("s1");
     // When: the only server is replaced at once.
     cluster.start_new_server(2, &cluster.token("server"));
@@ -245,8 +246,8 @@ fn whatif_takes_the_successor_of_a_lost_worker() {
     wait_until("its successor is there", || cluster.workers() == 1);
     let job = "version = 1\n[[task]]\ncount = 200\ncommand = ['sleep', '600']\n";
     std::fs::write(cluster.path("job.toml"), job).unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
-    let tenants = |more: &[&str]| cluster.json(&[&["whatif"], more].concat()).unwrap()["tenants"][0].clone();
+    cluster.ok(&["submit", "job.toml"]);
+    let tenants = |more: &[&str]| cluster.json(&[&["whatif"], more].concat())["tenants"][0].clone();
     let without = tenants(&["--without", "w1"]);
     assert!(without["then"]["waiting"].as_u64() > without["now"]["waiting"].as_u64(), "{without}");
     cluster.kill_9("w1");

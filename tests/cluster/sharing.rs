@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 use serde_json::{Value, json};
@@ -20,12 +21,6 @@ while [ $step -lt 400 ]; do
 done
 echo "result $weight""#;
 
-fn succeeds(cluster: &TestCluster, arguments: &[&str]) -> String {
-    let ran = cluster.grey(arguments);
-    assert_eq!(ran.status, 0, "{ran:?}");
-    ran.text
-}
-
 fn with_workers(names: &[&str]) -> TestCluster {
     let cluster = TestCluster::founded(1);
     names.iter().for_each(|name| cluster.start_worker(name));
@@ -37,20 +32,19 @@ fn with_workers(names: &[&str]) -> TestCluster {
 fn cpu(cluster: &TestCluster, parts: u64) -> String {
     format!(
         "{}m",
-        cluster.json(&["cluster", "status"]).unwrap()["workers"][0]["cpu_millicores"].as_u64().unwrap()
-            / parts
+        cluster.json(&["cluster", "status"])["workers"][0]["cpu_millicores"].as_u64().unwrap() / parts
     )
 }
 
 /// Returns the first task.
 fn submit(cluster: &TestCluster, tenant: &str, task: Value) -> String {
     std::fs::write(cluster.path("job.json"), json!({ "version": 1, "task": [task] }).to_string()).unwrap();
-    let created = succeeds(cluster, &["submit", "-t", tenant, "job.json", "--json"]);
+    let created = cluster.ok(&["submit", "-t", tenant, "job.json", "--json"]);
     serde_json::from_str::<Value>(&created).unwrap()["first_task"].as_str().unwrap().to_owned()
 }
 
 fn status(cluster: &TestCluster, task: &str) -> Value {
-    cluster.json(&["task", "status", task]).unwrap_or_default()
+    cluster.try_json(&["task", "status", task]).unwrap_or_default()
 }
 
 /// Waits until this attempt or a later one runs, and returns its number. A revoked prefetch uses up a number.
@@ -69,18 +63,18 @@ fn training(cluster: &TestCluster) -> Value {
 }
 
 fn has_state(cluster: &TestCluster) {
-    let stored = || cluster.json(&["tenant", "show", "default"]).unwrap()["stored"]["results_bytes"].as_u64();
+    let stored = || cluster.json(&["tenant", "show", "default"])["stored"]["results_bytes"].as_u64();
     wait_until("a state is saved", || stored() > Some(0));
 }
 
 /// Lets the training end, and compares it with an undisturbed one.
 fn assert_resumed(cluster: &TestCluster, task: &str) {
     std::fs::write(cluster.path("hurry"), "").unwrap();
-    succeeds(cluster, &["task", "wait", task]);
+    cluster.ok(&["task", "wait", task]);
     let hurry = cluster.path("hurry");
     let undisturbed =
-        succeeds(cluster, &["run", "--resume", "--", "sh", "-c", TRAINING, "sh", hurry.to_str().unwrap()]);
-    let resumed = succeeds(cluster, &["task", "logs", task]);
+        cluster.ok(&["run", "--resume", "--", "sh", "-c", TRAINING, "sh", hurry.to_str().unwrap()]);
+    let resumed = cluster.ok(&["task", "logs", task]);
     assert!(
         !resumed.starts_with("from 0\n") && resumed.lines().last() == undisturbed.lines().last(),
         "{resumed}"
@@ -90,13 +84,13 @@ fn assert_resumed(cluster: &TestCluster, task: &str) {
 #[test]
 fn training_that_is_preempted_3_times_ends_as_an_undisturbed_one_and_proves_its_state() {
     let cluster = with_workers(&["w1"]);
-    succeeds(&cluster, &["tenant", "create", "ada"]);
-    let shown = succeeds(&cluster, &["tenant", "quota", "ada", "--guarantee", "cpu=9999"]);
+    cluster.ok(&["tenant", "create", "ada"]);
+    let shown = cluster.ok(&["tenant", "quota", "ada", "--guarantee", "cpu=9999"]);
     assert!(
         shown.contains("are 9999.000 cores, and the workers have") && shown.contains("preemption on"),
         "{shown}"
     );
-    succeeds(&cluster, &["cluster", "preemption", "on", "--wait", "100ms"]);
+    cluster.ok(&["cluster", "preemption", "on", "--wait", "100ms"]);
     let task = submit(&cluster, "default", training(&cluster));
     let watcher = cluster
         .command(&["job", "events", "j1"])
@@ -107,7 +101,7 @@ fn training_that_is_preempted_3_times_ends_as_an_undisturbed_one_and_proves_its_
     has_state(&cluster);
     let mut attempt = runs(&cluster, &task, 1);
     for _ in 0..3 {
-        succeeds(&cluster, &["run", "-t", "ada", "--", "true"]);
+        cluster.ok(&["run", "-t", "ada", "--", "true"]);
         attempt = runs(&cluster, &task, attempt + 1);
     }
     let said = status(&cluster, &task)["result"]["message"].to_string();
@@ -116,12 +110,17 @@ fn training_that_is_preempted_3_times_ends_as_an_undisturbed_one_and_proves_its_
         "{said}"
     );
     assert_resumed(&cluster, &task);
-    succeeds(&cluster, &["job", "proof", "j1", "--bundle", "bundle.jsonl"]);
-    std::fs::write(cluster.path("root.json"), succeeds(&cluster, &["cluster", "root"])).unwrap();
-    let verified = succeeds(
-        &cluster,
-        &["verify", "bundle.jsonl", "--root", "root.json", "--task-file", "job.json", "--allow-partial"],
-    );
+    cluster.ok(&["job", "proof", "j1", "--bundle", "bundle.jsonl"]);
+    std::fs::write(cluster.path("root.json"), cluster.ok(&["cluster", "root"])).unwrap();
+    let verified = cluster.ok(&[
+        "verify",
+        "bundle.jsonl",
+        "--root",
+        "root.json",
+        "--task-file",
+        "job.json",
+        "--allow-partial",
+    ]);
     assert!(verified.contains("a checkpoint"), "{verified}");
     let events = grey_testkit::finish(watcher).text;
     assert_eq!(events.matches("t1 was preempted for t").count(), 3, "{events}");
@@ -165,7 +164,7 @@ fn state_above_the_output_limit_fails_its_attempt_and_a_retry_gets_the_one_befor
         script,
     ]);
     assert_eq!((ran.status, ran.text.as_str()), (0, "small\n"), "{ran:?}");
-    let second = cluster.json(&["task", "result", "t1", "--attempt", "2"]).unwrap();
+    let second = cluster.json(&["task", "result", "t1", "--attempt", "2"]);
     assert!(
         second["message"].as_str().unwrap().contains("larger than the output limit of 1 MiB"),
         "{second}"
@@ -175,16 +174,13 @@ fn state_above_the_output_limit_fails_its_attempt_and_a_retry_gets_the_one_befor
 #[test]
 fn newcomer_behind_long_tasks_stops_exactly_1_of_them() {
     let cluster = with_workers(&["w1"]);
-    succeeds(&cluster, &["tenant", "create", "ada"]);
+    cluster.ok(&["tenant", "create", "ada"]);
     let (cpu, stubborn) = (cpu(&cluster, 4), json!(["sh", "-c", "trap '' TERM; sleep 3600"]));
     submit(&cluster, "default", json!({ "command": stubborn, "count": 50, "cpu": cpu, "stop_grace": "10m" }));
     for task in 1..=4 {
         runs(&cluster, &format!("t{task}"), 1);
     }
-    succeeds(
-        &cluster,
-        &["cluster", "preemption", "on", "--wait", "1s", "--min-run", "0s", "--max-grace", "1s"],
-    );
+    cluster.ok(&["cluster", "preemption", "on", "--wait", "1s", "--min-run", "0s", "--max-grace", "1s"]);
     let newcomer = submit(&cluster, "ada", json!({ "command": ["sleep", "3600"], "cpu": cpu }));
     runs(&cluster, &newcomer, 1);
     let tasks = cluster.rows(&["task", "list", "--job", "j1"]);
@@ -195,7 +191,7 @@ fn newcomer_behind_long_tasks_stops_exactly_1_of_them() {
         victims[0]["reason"].as_str().unwrap().starts_with("its last attempt was stopped for task t51"),
         "{victims:?}"
     );
-    succeeds(&cluster, &["job", "cancel", "j2"]);
+    cluster.ok(&["job", "cancel", "j2"]);
     cluster.kill_9("w1");
 }
 
@@ -268,7 +264,7 @@ fn worker_finds_its_gpus_and_tasks_ask_for_models_and_parts() {
 
     let show = "echo $CUDA_VISIBLE_DEVICES";
     let whole = ["run", "--gpu", "2", "--gpu-model", "a100", "--gpu-memory", "80GB", "--", "sh", "-c", show];
-    assert_eq!(succeeds(&cluster, &whole), "0,1\n");
+    assert_eq!(cluster.ok(&whole), "0,1\n");
     let wait = format!("{show}; until test -e '{}'; do sleep 0.1; done", cluster.path("go").display());
     submit(
         &cluster,
@@ -279,11 +275,8 @@ fn worker_finds_its_gpus_and_tasks_ask_for_models_and_parts() {
         runs(&cluster, task, 1);
     });
     std::fs::write(cluster.path("go"), "").unwrap();
-    succeeds(&cluster, &["job", "wait", "j2"]);
-    assert_eq!(
-        ["t2", "t3", "t4"].map(|task| succeeds(&cluster, &["task", "logs", task])),
-        ["0\n", "0\n", "1\n"]
-    );
+    cluster.ok(&["job", "wait", "j2"]);
+    assert_eq!(["t2", "t3", "t4"].map(|task| cluster.ok(&["task", "logs", task])), ["0\n", "0\n", "1\n"]);
     let other = submit(&cluster, "default", json!({ "command": ["true"], "gpu_model": "H100" }));
     assert!(status(&cluster, &other)["reason"].as_str().unwrap().contains("GPUs of the model `H100`"));
 }

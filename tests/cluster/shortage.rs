@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::machine::{SmallDisk, within};
 use grey_testkit::wait_until;
@@ -50,7 +51,7 @@ fn input_waits_for_disk_space() {
         wait_until("both tasks are there", || tasks().len() == 2);
         // A cancellation does not wait for space.
         let task = tasks().into_iter().find(|task| task["name"] == "cancelled").unwrap();
-        assert_eq!(cluster.grey(&["task", "cancel", task["id"].as_str().unwrap()]).status, 0);
+        cluster.ok(&["task", "cancel", task["id"].as_str().unwrap()]);
         assert_ne!(cancelled.join().unwrap().status, 0);
         disk.free();
         let ran = waiting.join().unwrap();
@@ -73,7 +74,7 @@ fn worker_with_full_disk_returns_its_tasks_and_takes_others_when_it_has_room() {
     });
     std::fs::write(cluster.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.json"]).status, 0);
+    cluster.ok(&["submit", "job.json"]);
     wait_until("the task says why it waits", || {
         cluster.grey(&["task", "explain", "t1"]).text.contains("full disk")
     });
@@ -84,7 +85,7 @@ fn worker_with_full_disk_returns_its_tasks_and_takes_others_when_it_has_room() {
     let waited = cluster.grey(&["job", "wait", "j1"]);
     assert_eq!(waited.status, 0, "{}", waited.errors);
 
-    assert_eq!(cluster.grey(&["node", "cordon", "w2"]).status, 0);
+    cluster.ok(&["node", "cordon", "w2"]);
     disk.free();
     assert_eq!(cluster.grey(&["run", "--", "echo", "again"]).text, "again\n");
     cluster.terminate("w1");
@@ -97,7 +98,7 @@ fn worker_offers_no_more_memory_than_its_operator_allows() {
     command.env("GREY_WORKER_MEMORY", "256MiB");
     cluster.spawn("w1", command);
     wait_until("the worker is there", || cluster.workers() == 1);
-    assert_eq!(cluster.json(&["cluster", "status"]).unwrap()["workers"][0]["memory_bytes"], 256 << 20);
+    assert_eq!(cluster.json(&["cluster", "status"])["workers"][0]["memory_bytes"], 256 << 20);
 }
 
 #[test]
@@ -119,9 +120,9 @@ fn result_waits_for_disk_space() {
     let go = cluster.path("go");
     let script = format!("until test -e '{}'; do sleep 0.05; done; head -c 3000000 /dev/zero", go.display());
     let file = cluster.task_file("large", &script);
-    let submitted = cluster.json(&["submit", file.to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", file.to_str().unwrap()]);
     let job = submitted["job"].as_str().unwrap();
-    let runs = || cluster.json(&["job", "status", job]).is_some_and(|job| job["counts"]["running"] == 1);
+    let runs = || cluster.try_json(&["job", "status", job]).is_some_and(|job| job["counts"]["running"] == 1);
     wait_until("the task runs", runs);
     disk.fill();
     std::fs::write(&go, "").unwrap();
@@ -178,7 +179,7 @@ fn output_that_the_disk_can_never_store_ends_its_task_at_once() {
     // The first fits on the disk but its copy does not, and the second does not fit at all.
     for (task, size) in [("t1", "150000000"), ("t2", "300000000")] {
         submit_with_large_output(&cluster, json!({ "command": ["head", "-c", size, "/dev/zero"] }));
-        let status = || cluster.json(&["task", "status", task]).unwrap();
+        let status = || cluster.json(&["task", "status", task]);
         wait_until("the task fails", || status()["state"] == "failed");
         let status = status();
         assert_eq!((&status["attempt"], &status["result"]["outcome"]), (&1.into(), &"output_limit".into()));
@@ -195,10 +196,10 @@ fn large_outputs_of_one_tenant_leave_room_for_small_tasks_of_another() {
     let cluster = TestCluster::founded(2);
     let Some(disk) = leader_on_small_disk(&cluster) else { return };
     cluster.start_worker("w1");
-    assert_eq!(cluster.grey(&["tenant", "create", "red"]).status, 0);
+    cluster.ok(&["tenant", "create", "red"]);
     let job = "version = 1\n[[task]]\ncommand = ['head', '-c', '6000000', '/dev/urandom']\ncount = 200\n";
     std::fs::write(cluster.path("job.toml"), job).unwrap();
-    assert_eq!(cluster.grey(&["submit", "-t", "red", "job.toml"]).status, 0);
+    cluster.ok(&["submit", "-t", "red", "job.toml"]);
     wait_until("outputs wait", || cluster.said("w1").contains("wait for space"));
     let status = || cluster.grey(&["cluster", "status"]).text;
     wait_until("the status names the tenant", || status().contains("largest   tenants: red "));
@@ -207,12 +208,12 @@ fn large_outputs_of_one_tenant_leave_room_for_small_tasks_of_another() {
     let ran = grey_testkit::finish(small.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
     assert!(ran.text.starts_with("small\n") && ran.text.ends_with("9000\n"), "{ran:?}");
     assert!(status().contains("largest   jobs: j1 "), "{}", status());
-    assert!(cluster.json(&["job", "status", "j1"]).unwrap()["stored_bytes"].as_u64().unwrap() >= 6_000_000);
+    assert!(cluster.json(&["job", "status", "j1"])["stored_bytes"].as_u64().unwrap() >= 6_000_000);
     let waiting = cluster.rows(&["task", "list", "--job", "j1", "--state", "pending"]);
     assert!(waiting[0]["reason"].as_str().unwrap().contains("waits for room on the servers"), "{waiting:?}");
-    assert_eq!(cluster.grey(&["job", "cancel", "j1"]).status, 0);
-    wait_until("the job has ended", || cluster.json(&["job", "status", "j1"]).unwrap()["ended"] == true);
-    assert_eq!(cluster.json(&["cluster", "status"]).unwrap()["workers"][0]["asked_cpu_millicores"], 0);
+    cluster.ok(&["job", "cancel", "j1"]);
+    wait_until("the job has ended", || cluster.json(&["job", "status", "j1"])["ended"] == true);
+    assert_eq!(cluster.json(&["cluster", "status"])["workers"][0]["asked_cpu_millicores"], 0);
     drop(disk);
 }
 
@@ -223,7 +224,7 @@ fn leader_with_full_disk_hands_over_to_server_with_room() {
     // A server refuses new work with less than 4 MiB.
     disk.fill_except(3 << 20);
     wait_until("the server with room leads", || leader(&cluster).as_deref() == Some("s1"));
-    assert_eq!(cluster.grey(&["tenant", "create", "red"]).status, 0);
+    cluster.ok(&["tenant", "create", "red"]);
     wait_until("the log names the cause", || {
         cluster
             .said("s2")
@@ -282,7 +283,7 @@ fn a_worker_with_few_descriptors_runs_many_short_tasks_and_none_fails() {
         serde_json::json!({ "count": 120, "command": ["sleep", "0.1"], "cpu": "1m", "memory": "1MiB" });
     std::fs::write(&file, serde_json::json!({ "version": 1, "name": "short", "task": [task] }).to_string())
         .unwrap();
-    let submitted = cluster.json(&["submit", file.to_str().unwrap()]).unwrap();
+    let submitted = cluster.json(&["submit", file.to_str().unwrap()]);
     let job = submitted["job"].as_str().unwrap();
     let waited = cluster.grey(&["job", "wait", job]);
     assert_eq!(waited.status, 0, "{}", waited.errors);
@@ -303,7 +304,7 @@ fn worker_frees_its_cache_for_a_task_and_passes_on_one_that_cannot_fit() {
     for name in ["a", "b", "c", "d"] {
         std::fs::write(cluster.path(name), name.repeat(12 << 20)).unwrap();
     }
-    assert_eq!(cluster.grey(&["run", "--in", "a", "--", "true"]).status, 0);
+    cluster.ok(&["run", "--in", "a", "--", "true"]);
     let ran = cluster.grey(&["run", "--disk", "32MiB", "--", "sh", "-c", "head -c 30M /dev/zero > scratch"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
     let large = || cluster.grey(&["run", "--in", "a", "--in", "b", "--in", "c", "--in", "d", "true"]);

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::switch::Weather;
 use grey_testkit::{Ran, wait_until};
@@ -175,7 +176,7 @@ impl Model {
 
     fn wait_for_copies(&self) {
         wait_until("all servers have the files", || {
-            let status = self.cluster.json(&["cluster", "status"]).unwrap_or_default();
+            let status = self.cluster.try_json(&["cluster", "status"]).unwrap_or_default();
             let servers = status["servers"].as_array().cloned().unwrap_or_default();
             servers.iter().filter(|server| server["files"]["complete"] == true).count() == 3
         });
@@ -200,7 +201,7 @@ impl Model {
             // Copies that are on their way stay for longer, but no job needs them.
             self.destroyed.retain(|digest| !blobs.contains(digest));
             let scanned = || {
-                self.cluster.json(&["cluster", "status"]).unwrap_or_default()["retention"]["looked_at_ms"]
+                self.cluster.try_json(&["cluster", "status"]).unwrap_or_default()["retention"]["looked_at_ms"]
                     .as_u64()
             };
             let due_ms = scanned().unwrap_or(0) + 2_500;

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, finish};
 
@@ -15,7 +16,7 @@ fn in_context(cluster: &TestCluster, arguments: &[&str]) -> Command {
 
 /// Creates a token, and saves the context with it.
 fn log_in(cluster: &TestCluster, token_name: &str, address: &str) {
-    let created = cluster.json(&["token", "create", token_name, "--role", "operator"]).unwrap();
+    let created = cluster.json(&["token", "create", token_name, "--role", "operator"]);
     let (token, ca) = (created["token"].as_str().unwrap(), cluster.path("ca.pem"));
     drop(in_context(cluster, &["context", "remove", "work"]).output().unwrap());
     let add = ["context", "add", "work", address, "--ca", ca.to_str().unwrap(), "--token", token, "--use"];

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::collector::Collector;
 use grey_testkit::{finish, require, wait_until};
@@ -77,7 +78,7 @@ fn job_of_a_verification_has_a_span() {
     cluster.start_worker("w1");
     cluster.start_worker("w2");
     wait_until("the workers are there", || cluster.workers() == 2);
-    assert_eq!(cluster.grey(&["run", "true"]).status, 0);
-    assert_eq!(cluster.grey(&["task", "verify", "t1", "--wait"]).status, 0);
+    cluster.ok(&["run", "true"]);
+    cluster.ok(&["task", "verify", "t1", "--wait"]);
     wait_until("the span arrives", || collector.named("job").iter().any(|span| span.has("grey.job", "j2")));
 }

@@ -4,6 +4,7 @@ use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 

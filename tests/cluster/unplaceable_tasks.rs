@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{finish, kill, wait_until};
 
@@ -19,7 +20,7 @@ fn unplaceable_task_shows_reason_while_it_waits() {
     // Then: the waiting command prints the reason, and there is no estimate of the start.
     let text = || std::fs::read_to_string(&said).unwrap();
     wait_until("it says why it waits", || text().contains("waits: no worker has the 200 TiB of memory"));
-    let explained = cluster.json(&["task", "explain", "t1"]).unwrap();
+    let explained = cluster.json(&["task", "explain", "t1"]);
     assert_eq!(explained["feasible"], false, "{explained}");
     assert_eq!(explained.get("estimated_wait_ms"), None, "{explained}");
     let shown = cluster.grey(&["task", "explain", "t1"]).text;
@@ -31,7 +32,7 @@ fn unplaceable_task_shows_reason_while_it_waits() {
     cluster.kill_9("w1");
     wait_until("the worker is lost", || cluster.workers() == 0);
     let job = cluster.task_file("small", "true");
-    assert_eq!(cluster.grey(&["submit", job.to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", job.to_str().unwrap()]);
     let shown = cluster.grey(&["task", "explain", "t2"]).text;
     assert!(shown.contains("every worker that could run it is lost"), "{shown}");
     assert!(shown.contains("estimate  unknown"), "{shown}");
@@ -48,8 +49,8 @@ fn status_and_doctor_name_cordoned_and_quarantined_workers() {
     cluster.start_worker("w1");
     cluster.start_worker("w2");
     wait_until("the workers are there", || cluster.workers() == 2);
-    assert_eq!(cluster.grey(&["node", "cordon", "w1"]).status, 0);
-    assert_eq!(cluster.grey(&["node", "quarantine", "w2"]).status, 0);
+    cluster.ok(&["node", "cordon", "w1"]);
+    cluster.ok(&["node", "quarantine", "w2"]);
     let status = cluster.grey(&["cluster", "status"]).text;
     assert!(status.contains("present, cordoned") && status.contains("present, quarantined"), "{status}");
     let finding = || {
@@ -61,7 +62,7 @@ fn status_and_doctor_name_cordoned_and_quarantined_workers() {
         "{}",
         finding()
     );
-    assert_eq!(cluster.grey(&["submit", cluster.task_file("waits", "true").to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", cluster.task_file("waits", "true").to_str().unwrap()]);
     assert!(finding().starts_with("BAD") && finding().contains("no worker takes tasks"), "{}", finding());
     let fairness = cluster.grey(&["tenant", "fairness", "--over", "1h"]).text;
     assert!(!fairness.contains("no tenant had work"), "{fairness}");
@@ -76,12 +77,12 @@ fn task_names_busy_devices_and_the_quota_that_a_reservation_holds() {
     let submit = |cpu: &str, devices: &str| {
         let task = format!("command = ['sleep', '300']\ncpu = '{cpu}'\ndevices = {{ {devices} }}");
         std::fs::write(cluster.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
-        assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+        cluster.ok(&["submit", "job.toml"]);
     };
     (0..2).for_each(|_| submit("10m", "gpu = 1"));
     // This end gives a rate, which says nothing about tasks with devices.
-    assert_eq!(cluster.grey(&["run", "--cpu", "10m", "--", "true"]).status, 0);
-    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-cpu", "120m"]).status, 0);
+    cluster.ok(&["run", "--cpu", "10m", "--", "true"]);
+    cluster.ok(&["tenant", "quota", "default", "--max-cpu", "120m"]);
     submit("100m", "gpu = 2");
     submit("50m", "");
     let explained = |task| cluster.grey(&["task", "explain", task]).text;
@@ -95,24 +96,24 @@ fn task_that_waits_for_memory_gets_no_estimate_from_smaller_tasks() {
     let cluster = TestCluster::founded(1);
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
-    let status = cluster.json(&["cluster", "status"]).unwrap();
+    let status = cluster.json(&["cluster", "status"]);
     let memory_bytes = status["workers"][0]["memory_bytes"].as_u64().unwrap();
     let submit = |percent: u64| {
         let memory = memory_bytes / 100 * percent;
         let task = format!("command = ['sleep', '300']\ncpu = '10m'\nmemory = '{memory}B'");
         std::fs::write(cluster.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
-        assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+        cluster.ok(&["submit", "job.toml"]);
     };
     (0..2).for_each(|_| submit(40));
-    assert_eq!(cluster.grey(&["run", "--cpu", "10m", "--memory", "16MiB", "--", "true"]).status, 0);
+    cluster.ok(&["run", "--cpu", "10m", "--memory", "16MiB", "--", "true"]);
     submit(90);
     let explained = || cluster.grey(&["task", "explain", "t4"]).text;
     assert!(explained().contains("is full") && !explained().contains("rate"), "{}", explained());
 
     // The cordon outlasts the tasks that fill the quota.
-    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-concurrent", "2"]).status, 0);
+    cluster.ok(&["tenant", "quota", "default", "--max-concurrent", "2"]);
     assert!(explained().contains("at most 2 tasks"), "{}", explained());
-    assert_eq!(cluster.grey(&["node", "cordon", "w1"]).status, 0);
+    cluster.ok(&["node", "cordon", "w1"]);
     assert!(explained().contains("is cordoned"), "{}", explained());
 }
 
@@ -126,17 +127,17 @@ fn task_names_a_reservation_and_trees_beyond_the_limit_are_refused() {
     let submit = |gpus: u32| {
         let task = format!("command = ['sleep', '300']\ncpu = '10m'\ndevices = {{ gpu = {gpus} }}");
         std::fs::write(cluster.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
-        assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+        cluster.ok(&["submit", "job.toml"]);
     };
     submit(1);
     wait_until("the first task runs", || {
-        cluster.json(&["task", "status", "t1"]).is_some_and(|task| task["state"] == "running")
+        cluster.try_json(&["task", "status", "t1"]).is_some_and(|task| task["state"] == "running")
     });
     submit(2);
     submit(1);
     let explained = cluster.grey(&["task", "explain", "t3"]).text;
     assert!(explained.contains("get the free room, or it is reserved for an earlier task"), "{explained}");
-    assert_eq!(cluster.grey(&["job", "cancel", "j2"]).status, 0);
+    cluster.ok(&["job", "cancel", "j2"]);
     if !cluster.isolates_fully() {
         return;
     }
@@ -149,7 +150,7 @@ fn task_names_a_reservation_and_trees_beyond_the_limit_are_refused() {
     let refused = cluster.grey(&[&run[..], &["--tree", "/opt/c=c", "--", "true"]].concat());
     assert!(refused.errors.contains("archives are larger than 6 MiB"), "{refused:?}");
     assert!(refused.errors.contains("the tree at /opt/c: "), "{refused:?}");
-    assert_eq!(cluster.grey(&[&run[..], &["--", "true"]].concat()).status, 0);
+    cluster.ok(&[&run[..], &["--", "true"]].concat());
     // Neither of 2 tasks may hold a tree while it waits for the room that the other one holds.
     std::fs::create_dir(cluster.path("d")).unwrap();
     std::fs::write(cluster.path("d/file"), "d".repeat(2 << 20)).unwrap();
@@ -180,12 +181,12 @@ fn cancel_during_the_unpacking_of_an_archive_fails_no_other_task() {
     archive.finish().unwrap();
     let task = "command = ['true']\ncpu = '10m'\nretries = { infrastructure = 0 }\ntrees = { '/opt/a' = 'many.tar' }";
     std::fs::write(cluster.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    cluster.ok(&["submit", "job.toml"]);
     wait_until("the worker unpacks", || {
         std::fs::read_dir(cluster.path("w1/trees")).is_ok_and(|mut trees| trees.next().is_some())
     });
     cluster.grey(&["job", "cancel", "j1"]);
-    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    cluster.ok(&["submit", "job.toml"]);
     let waited = cluster.grey(&["job", "wait", "j2"]);
     assert_eq!(waited.status, 0, "{waited:?}");
 }

@@ -1,5 +1,6 @@
 //! Two versions side by side. Servers simulate the earlier one with a limit for their feature level.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 use serde_json::Value;
@@ -8,7 +9,7 @@ const NEW: u64 = grey_core::NEWEST_FEATURE_LEVEL as u64;
 const EARLIER: u16 = grey_core::RELEASED_LEVEL;
 
 fn level(cluster: &TestCluster) -> Value {
-    cluster.json(&["cluster", "status"]).unwrap()["feature_level"].clone()
+    cluster.json(&["cluster", "status"])["feature_level"].clone()
 }
 
 fn understood(cluster: &TestCluster, server: &str) -> Option<u64> {
@@ -44,7 +45,7 @@ fn rolling_upgrade_keeps_cluster_working_and_prevents_downgrade() {
     let status = cluster.grey(&["cluster", "status"]);
     assert!(status.text.contains("`grey cluster upgrade` puts it in force"), "{}", status.text);
     // Then: the operator can enable the features of the new version.
-    let raised = cluster.json(&["cluster", "upgrade"]).unwrap();
+    let raised = cluster.json(&["cluster", "upgrade"]);
     assert_eq!(
         (raised["before"].as_u64(), raised["feature_level"].as_u64()),
         (Some(EARLIER.into()), Some(NEW))
@@ -78,12 +79,11 @@ fn new_cluster_starts_at_newest_feature_level_and_enforces_quota() {
     let cluster = TestCluster::new(1);
     cluster.init();
     cluster.start_server("s1");
-    let first = std::iter::repeat_with(|| cluster.json(&["cluster", "status"])).take(1_000).flatten().next();
+    let first =
+        std::iter::repeat_with(|| cluster.try_json(&["cluster", "status"])).take(1_000).flatten().next();
     assert_eq!(first.unwrap()["feature_level"], NEW, "already in its first answer");
     assert!(!cluster.said("s1").contains("before-level"), "a new cluster needs no copy");
-    let set = cluster
-        .json(&["tenant", "quota", "default", "--queued", "3", "--rate", "2", "--burst", "4"])
-        .unwrap();
+    let set = cluster.json(&["tenant", "quota", "default", "--queued", "3", "--rate", "2", "--burst", "4"]);
     assert_eq!(
         (set["quota"]["queued_tasks"].as_u64(), set["quota"]["rate"]["burst_tasks"].as_u64()),
         (Some(3), Some(4))
@@ -98,8 +98,7 @@ fn new_cluster_starts_at_newest_feature_level_and_enforces_quota() {
     // There is no worker: everything waits. `admission` checks the refusal of more.
     assert_eq!(many(3).status, 0);
     // Omitted values stay; `none` removes a limit.
-    let changed =
-        cluster.json(&["tenant", "quota", "default", "--queued", "none", "--weight", "2000"]).unwrap();
+    let changed = cluster.json(&["tenant", "quota", "default", "--queued", "none", "--weight", "2000"]);
     assert_eq!((changed["weight_milli"].as_u64(), changed["quota"].get("queued_tasks")), (Some(2_000), None));
     let refused = many(5);
     assert_eq!(refused.status, 3, "{}", refused.errors);

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use grey_api::{BlobCreated, Client, ErrorCode, calls};
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, code, wait_until};
 use tokio::runtime::Runtime;
@@ -16,10 +17,7 @@ const BYTES: &str = "application/octet-stream";
 
 /// The token of the new tenant `red`, which may store 10 MiB.
 pub(super) fn limited_tenant(cluster: &TestCluster) -> String {
-    assert_eq!(
-        cluster.grey(&["tenant", "create", "red", "--max-storage", "10MiB", "--output-limit", "1MiB"]).status,
-        0
-    );
+    cluster.ok(&["tenant", "create", "red", "--max-storage", "10MiB", "--output-limit", "1MiB"]);
     cluster.grey(&["token", "create", "red", "--role", "submitter", "-t", "red"]).text.trim().to_owned()
 }
 
@@ -28,7 +26,7 @@ pub(super) fn client(cluster: &TestCluster, server: usize, token: &str) -> Clien
 }
 
 pub(super) fn inputs_bytes(cluster: &TestCluster) -> usize {
-    cluster.json(&["tenant", "show", "red"]).unwrap()["stored"]["inputs_bytes"].as_u64().unwrap() as usize
+    cluster.json(&["tenant", "show", "red"])["stored"]["inputs_bytes"].as_u64().unwrap() as usize
 }
 
 fn let_lead(cluster: &TestCluster, server: &str) {

@@ -1,5 +1,6 @@
 //! Verification of tasks by re-execution on other workers.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::user::User;
 use grey_testkit::{Home, wait_until};
@@ -34,7 +35,7 @@ fn ended(cluster: &TestCluster, name: &str, task: &Value) -> String {
 }
 
 pub(super) fn verification(cluster: &TestCluster, task: &str) -> Value {
-    cluster.json(&["task", "status", task]).map_or(Value::Null, |status| status["verification"].clone())
+    cluster.try_json(&["task", "status", task]).map_or(Value::Null, |status| status["verification"].clone())
 }
 
 /// The workers that had a result.
@@ -59,11 +60,11 @@ fn verified_tasks_run_again_on_other_workers_also_after_kill_of_leader() {
     wait_until("the task is verified", || verification(&cluster, &first)["verdict"] == "reproduced");
     assert_eq!(workers(&verification(&cluster, &first)).len(), 2);
     wait_until("both tasks of the job are verified", || {
-        cluster.json(&["job", "status", "j1"]).is_some_and(|job| job["verification"]["reproduced"] == 2)
+        cluster.try_json(&["job", "status", "j1"]).is_some_and(|job| job["verification"]["reproduced"] == 2)
     });
     let shown = cluster.grey(&["job", "status", "j1"]);
     assert!(shown.text.ends_with("verified tasks: 2 reproduced\n"), "{}", shown.text);
-    let rows = cluster.json(&["tenant", "usage", "--by", "label"]).unwrap()["rows"].clone();
+    let rows = cluster.json(&["tenant", "usage", "--by", "label"])["rows"].clone();
     assert!(
         rows[0]["group"] == "of=always" && rows[1].is_null(),
         "re-executions count for the job's labels: {rows}"
@@ -71,10 +72,10 @@ fn verified_tasks_run_again_on_other_workers_also_after_kill_of_leader() {
     // The deletion of the job's content covers the copies that its re-executions wrote.
     let copy = verification(&cluster, &first)["results"][1]["task"].as_str().unwrap().to_owned();
     assert_eq!(cluster.grey(&["task", "logs", &copy]).text, "0 a\n");
-    assert_eq!(cluster.grey(&["task", "verify", &first, "--wait"]).status, 0);
+    cluster.ok(&["task", "verify", &first, "--wait"]);
     let later = verification(&cluster, &first)["results"][1]["task"].as_str().unwrap().to_owned();
     assert_ne!(later, copy);
-    assert_eq!(cluster.grey(&["job", "delete", "j1"]).status, 0);
+    cluster.ok(&["job", "delete", "j1"]);
     for copy in [copy, later] {
         let deleted = cluster.grey(&["task", "logs", &copy]);
         assert!(deleted.text.is_empty() && deleted.errors.contains("is deleted"), "{}", deleted.errors);
@@ -114,9 +115,9 @@ fn task_that_prints_its_process_is_not_reproducible_and_leaves_evidence() {
 
     // Other tenants learn nothing, not even that the task exists.
     for arguments in [&["tenant", "create", "ada"][..], &["node", "list"]] {
-        assert_eq!(cluster.grey(arguments).status, 0);
+        cluster.ok(arguments);
     }
-    let token = cluster.json(&["token", "create", "hers", "--role", "submitter", "--tenant", "ada"]).unwrap();
+    let token = cluster.json(&["token", "create", "hers", "--role", "submitter", "--tenant", "ada"]);
     let ask = |task: &str| {
         let mut command = cluster.command(&["task", "verify", task, "--no-wait"]);
         let ran =
@@ -143,7 +144,7 @@ fn task_that_prints_its_process_is_not_reproducible_and_leaves_evidence() {
 #[test]
 fn local_cluster_refuses_verification_because_it_has_one_worker() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let ran = home.grey(&["task", "verify", "t1"]);
     assert_eq!(ran.status, 3, "{}", ran.errors);
     assert!(ran.errors.contains("a local cluster has a single worker"), "{}", ran.errors);
@@ -178,7 +179,7 @@ fn verifications_that_cannot_start_do_not_delay_one_another() {
     let cluster = cluster();
     let large = serde_json::json!({ "command": ["true"], "memory": "64MiB", "count": 20 });
     ended(&cluster, "large", &large);
-    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-memory", "32MiB"]).status, 0);
+    cluster.ok(&["tenant", "quota", "default", "--max-memory", "32MiB"]);
     for number in 1..=20 {
         cluster.grey(&["task", "verify", &format!("t{number}"), "--no-wait"]);
     }
@@ -191,7 +192,7 @@ fn verification_without_room_for_its_outputs_ends_and_delays_no_other() {
     let cluster = cluster();
     let large = ended(&cluster, "large", &serde_json::json!({ "command": ["true"], "output_limit": "4MiB" }));
     let small = ended(&cluster, "small", &serde_json::json!({ "command": ["true"], "output_limit": "1KiB" }));
-    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--max-storage", "3MiB"]).status, 0);
+    cluster.ok(&["tenant", "quota", "default", "--max-storage", "3MiB"]);
     for task in [&large, &small] {
         cluster.grey(&["task", "verify", task, "--no-wait"]);
     }
@@ -204,15 +205,15 @@ fn verification_without_room_for_its_outputs_ends_and_delays_no_other() {
 fn verification_waits_for_room_in_the_queue_of_its_tenant() {
     let cluster = cluster();
     let task = ended(&cluster, "first", &serde_json::json!({ "command": ["true"] }));
-    assert_eq!(cluster.grey(&["tenant", "quota", "default", "--queued", "1"]).status, 0);
+    cluster.ok(&["tenant", "quota", "default", "--queued", "1"]);
     // No worker has this device, so the task stays in the queue.
     let other = serde_json::json!({ "command": ["true"], "devices": { "telescope": 1 } });
     let path = cluster.path("other.json");
     std::fs::write(&path, serde_json::json!({ "version": 1, "task": [other] }).to_string()).unwrap();
-    assert_eq!(cluster.grey(&["submit", path.to_str().unwrap()]).status, 0);
+    cluster.ok(&["submit", path.to_str().unwrap()]);
     cluster.grey(&["task", "verify", &task, "--no-wait"]);
     wait_until("the verification waits", || cluster.said("s1").contains("re-executions wait"));
-    assert_eq!(cluster.grey(&["task", "cancel", "t2"]).status, 0);
+    cluster.ok(&["task", "cancel", "t2"]);
     wait_until("it has its verdict", || verification(&cluster, &task)["verdict"] == "reproduced");
 }
 

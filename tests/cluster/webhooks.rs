@@ -1,5 +1,6 @@
 //! Webhooks of a cluster: another leader sends what the killed one could not.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::receiver::{Receiver, SECRET};
 use grey_testkit::{free_port, wait_until};
@@ -29,12 +30,12 @@ fn next_leader_delivers_the_webhooks_of_a_killed_one() {
     std::fs::write(cluster.path("secret"), SECRET).unwrap();
     let file = cluster.path("secret");
     let set = ["secret", "set", "WEBHOOK_SECRET", "--from-file", file.to_str().unwrap()];
-    assert_eq!(cluster.grey(&set).status, 0);
+    cluster.ok(&set);
     let url = format!("http://127.0.0.1:{port}/hook");
     let ran = cluster.grey(&["run", "--notify", &url, "--", "true"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
     wait_until("a request has failed", || {
-        let job = cluster.json(&["job", "status", "j1"]);
+        let job = cluster.try_json(&["job", "status", "j1"]);
         job.is_some_and(|job| job["webhook"]["failures"].as_u64() > Some(0))
     });
 
@@ -45,7 +46,7 @@ fn next_leader_delivers_the_webhooks_of_a_killed_one() {
 
     // Then: another server delivers the webhook, and says so.
     wait_until("the webhook is delivered", || {
-        cluster.json(&["job", "status", "j1"]).is_some_and(|job| job["webhook"]["state"] == "delivered")
+        cluster.try_json(&["job", "status", "j1"]).is_some_and(|job| job["webhook"]["state"] == "delivered")
     });
     let received = receiver.received();
     assert!(!received.is_empty() && received.iter().all(|request| request.id == received[0].id));

@@ -1,5 +1,6 @@
 //! Fair shares of two tenants on a saturated cluster, measured by what their tasks used.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::wait_until;
 use serde_json::Value;
@@ -8,7 +9,7 @@ use super::leader;
 
 /// CPUs that the tasks of each tenant reserved times their duration, in milliseconds.
 fn used(cluster: &TestCluster) -> Option<[u64; 2]> {
-    let report = cluster.json(&["tenant", "usage", "--from", "1h"])?;
+    let report = cluster.try_json(&["tenant", "usage", "--from", "1h"])?;
     let of = |tenant: &str| {
         let rows = report["rows"].as_array()?;
         rows.iter().find(|row| row["tenant"] == tenant)?["reserved_cpu_ms"].as_u64()
@@ -22,12 +23,12 @@ fn weights_1_and_2_get_33_and_67_percent_through_a_lost_leader_and_a_restart() {
     let cluster = TestCluster::of_three();
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
-    let status = cluster.json(&["cluster", "status"]).unwrap();
+    let status = cluster.json(&["cluster", "status"]);
     let cpu = status["workers"][0]["cpu_millicores"].as_u64().unwrap();
     // Both must begin together, because a tenant does not pay back what it has used while it was alone.
     cluster.terminate("w1");
     for (tenant, weight) in [("one", "1000"), ("two", "2000")] {
-        assert_eq!(cluster.grey(&["tenant", "create", tenant, "--weight", weight]).status, 0);
+        cluster.ok(&["tenant", "create", tenant, "--weight", weight]);
         let task: Value =
             serde_json::json!({ "command": ["sleep", "0.2"], "count": 5_000, "cpu": format!("{cpu}m") });
         let file = cluster.path("saturate.json");

@@ -12,6 +12,7 @@ use grey_core::{
 };
 use grey_directory::Index;
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::bucket::TestBucket;
 use grey_testkit::channel::{connect, credentials};
 use grey_testkit::cluster::TestCluster;
@@ -78,7 +79,7 @@ impl Rogue {
         for name in ["private", "earlier", "own", "a.item", "b.item"] {
             std::fs::write(cluster.path(name), content(name)).unwrap();
         }
-        assert_eq!(cluster.grey(&["tenant", "create", "red"]).status, 0);
+        cluster.ok(&["tenant", "create", "red"]);
         for (tenant, input) in [("red", "private"), ("default", "earlier")] {
             let script = format!("tr a-z A-Z < {input} > out");
             let ran = cluster
@@ -431,7 +432,7 @@ fn asks_for_everything(bucket: Option<&TestBucket>) {
     let (_session, held) = rogue.register();
     reads_only_its_inputs(&rogue, &held);
     writes_only_within_its_limit(&rogue, attempt_of(&held).task);
-    assert_eq!(rogue.cluster.grey(&["job", "cancel", "j3"]).status, 0);
+    rogue.cluster.ok(&["job", "cancel", "j3"]);
     rogue.submit(json!({ "name": "long", "command": ["true"], "resume": true }));
     names_only_its_uploads(&mut rogue);
 
@@ -446,7 +447,7 @@ fn asks_for_everything(bucket: Option<&TestBucket>) {
     let reads = |server: &usize| rogue.fetch(*server, blob("mine").digest, true);
     wait_until("the worker may read its checkpoint", || SERVERS.iter().all(|server| reads(server).is_ok()));
 
-    assert_eq!(rogue.cluster.grey(&["node", "block", "w1"]).status, 0);
+    rogue.cluster.ok(&["node", "block", "w1"]);
     assert!(rogue.told(&mut session, |_| None::<()>).is_err());
     wait_until("its open connections are of no use", || {
         SERVERS.iter().all(|server| reads(server).is_err_and(|status| status.message().contains("blocked")))
@@ -475,7 +476,7 @@ fn relay_leads_only_to_servers_and_ends_when_its_worker_is_blocked() {
     let listed = rogue.wait(rogue.clients[1].clone().servers(grey_wire::ServersRequest {})).unwrap();
     let key = listed.into_inner().servers.remove(0).tls_key;
     let mut open = relay(key.clone()).unwrap().into_inner();
-    assert_eq!(rogue.cluster.grey(&["node", "block", "w1"]).status, 0);
+    rogue.cluster.ok(&["node", "block", "w1"]);
     assert!(!matches!(rogue.wait(open.message()), Ok(Some(_))));
     refused(relay(key), "the node is blocked");
 }

@@ -2,6 +2,7 @@
 //! report itself, with the keys of a real worker.
 
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::channel::{connect, credentials};
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Ran, runtime, wait_until};
@@ -10,7 +11,7 @@ use grey_wire::{NodePlaneClient, NodeTrouble, ReportTroublesRequest};
 /// Reports to the follower as `w1`, and claims to be `w2`.
 fn report(cluster: &TestCluster, troubles: &[(&str, u64, &str)]) {
     let identity = credentials(&cluster.path("w1"));
-    let status = cluster.json(&["cluster", "status"]).unwrap();
+    let status = cluster.json(&["cluster", "status"]);
     let id = status["cluster"].as_str().unwrap().parse().unwrap();
     let follower = cluster.address(if status["leader"] == 1 { 2 } else { 1 }).replace("https://", "");
     let other: Digest = cluster.node("w2").unwrap()["id"].as_str().unwrap().parse().unwrap();
@@ -33,15 +34,15 @@ fn worker_speaks_only_of_itself_and_its_attempts_and_is_named_when_lost() {
     let job = cluster.task_file("long", "sleep 300");
     for (worker, task) in [("w1", "t1"), ("w2", "t2")] {
         cluster.start_worker(worker);
-        assert_eq!(cluster.grey(&["submit", job.to_str().unwrap()]).status, 0);
+        cluster.ok(&["submit", job.to_str().unwrap()]);
         wait_until("the task runs", || {
-            cluster.json(&["task", "status", task]).is_some_and(|task| task["state"] == "running")
+            cluster.try_json(&["task", "status", task]).is_some_and(|task| task["state"] == "running")
         });
-        assert_eq!(cluster.grey(&["node", "cordon", "w1"]).status, 0);
+        cluster.ok(&["node", "cordon", "w1"]);
     }
     wait_until("all is well", || cluster.voters() == 2 && cluster.grey(&["doctor"]).status == 0);
-    assert_eq!(cluster.grey(&["tenant", "create", "red"]).status, 0);
-    let red = cluster.json(&["token", "create", "ada", "--role", "tenant-admin", "--tenant", "red"]).unwrap();
+    cluster.ok(&["tenant", "create", "red"]);
+    let red = cluster.json(&["token", "create", "ada", "--role", "tenant-admin", "--tenant", "red"]);
 
     let long = format!("slow\nok\x1b[2J{}", "x".repeat(9_000));
     let troubles = [
@@ -73,9 +74,9 @@ fn worker_speaks_only_of_itself_and_its_attempts_and_is_named_when_lost() {
         assert!(!format!("{}{}", as_red.text, as_red.errors).contains("unsaved"), "{as_red:?}");
     }
     report(&cluster, &[]);
-    assert_eq!(cluster.grey(&["doctor"]).status, 0);
+    cluster.ok(&["doctor"]);
 
-    assert_eq!(cluster.grey(&["node", "uncordon", "w1"]).status, 0);
+    cluster.ok(&["node", "uncordon", "w1"]);
     cluster.kill_9("w2");
     wait_until("the worker is lost", || cluster.workers() == 1);
     let doctor = cluster.grey(&["doctor"]);

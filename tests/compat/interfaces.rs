@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::metrics::{ask, scrape};
 use grey_testkit::{Home, free_port, kill};
 use serde_json::Value;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use grey_disk::DirectoryDisk;
 use grey_store::{Storage, StorageOptions};
+use grey_testkit::RunsGrey;
 use serde_json::Value;
 
 use super::machine::Machine;
@@ -79,14 +80,14 @@ impl Killed {
             assert_holds(&now, &kept, job);
         }
         let task = &self.json(&format!("results/{}.json", self.fact("files_job")))[0];
-        self.machine.text(&["task", "result", task["id"].as_str().unwrap(), "--results", "fetched"]);
+        self.machine.ok(&["task", "result", task["id"].as_str().unwrap(), "--results", "fetched"]);
         let reversed: String = (1..=20_000).rev().map(|number| format!("{number}\n")).collect();
         assert!(self.text("fetched/reversed.txt") == reversed, "the output file differs");
     }
 
     /// The tree of reports comes from the log too, and must have the leaves that the release has published.
     pub(super) fn assert_proofs_are_kept(&self) {
-        self.machine.text(&["job", "proof", self.fact("proved_job"), "--out", "again"]);
+        self.machine.ok(&["job", "proof", self.fact("proved_job"), "--out", "again"]);
         for name in self.names_in("proofs") {
             let file = format!("again/{name}");
             let now = self.json(&file);
@@ -94,7 +95,7 @@ impl Killed {
             for part in ["type", "statement", "result"] {
                 assert_eq!(now[part], kept[part], "{name}: {part}");
             }
-            self.machine.text(&["verify", "--root", "root.json", &file]);
+            self.machine.ok(&["verify", "--root", "root.json", &file]);
         }
     }
 
@@ -108,7 +109,7 @@ impl Killed {
         // The task that ran at the kill runs again, with its input.
         let task = &self.machine.json(&["job", "result", self.fact("interrupted_job")])[0];
         assert_eq!(task["attempt"], 2, "{task}");
-        assert_eq!(self.machine.text(&["task", "logs", task["id"].as_str().unwrap()]), "20000\n");
+        assert_eq!(self.machine.ok(&["task", "logs", task["id"].as_str().unwrap()]), "20000\n");
     }
 }
 

@@ -1,11 +1,12 @@
 //! The binary of this version on the files of a release.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use grey_core::OLDEST_SERVED_LEVEL;
+use grey_testkit::RunsGrey;
 use grey_testkit::machine::{Clock, Namespaces};
 use grey_testkit::{Home, Ran, kill, require, wait_until, without_ed25519};
 use serde_json::Value;
@@ -63,30 +64,6 @@ impl Machine {
     fn set_clock(&self, now_s: i64) {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         self.clock.set("machine", now_s - i64::try_from(since_1970.as_secs()).unwrap());
-    }
-
-    pub(super) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = self.home.command(arguments);
-        self.clock.wear("machine", &mut command);
-        command.envs(self.environment.iter().map(|(name, value)| (name, value)));
-        match &self.network {
-            Some(network) => network.enter(&command),
-            None => command,
-        }
-    }
-
-    pub(super) fn grey(&self, arguments: &[&str]) -> Ran {
-        Ran::of(self.command(arguments).output().unwrap())
-    }
-
-    pub(super) fn text(&self, arguments: &[&str]) -> String {
-        let ran = self.grey(arguments);
-        assert_eq!(ran.status, 0, "{arguments:?}: {}{}", ran.errors, self.log());
-        ran.text
-    }
-
-    pub(super) fn json(&self, arguments: &[&str]) -> Value {
-        serde_json::from_str(&self.text(&[arguments, &["--json"]].concat())).unwrap()
     }
 
     pub(super) fn log(&self) -> String {
@@ -166,7 +143,7 @@ impl Machine {
         wait_until("the task has ended", || {
             ["completed", "failed", "cancelled"].contains(&status()["state"].as_str().unwrap())
         });
-        assert_eq!(self.text(&["task", "logs", task]), logs, "{task}");
+        assert_eq!(self.ok(&["task", "logs", task]), logs, "{task}");
         let status = status();
         assert_eq!(status["state"], "completed", "{status}");
     }
@@ -176,6 +153,29 @@ impl Machine {
             wait_until("the job has ended", || self.json(&["job", "status", job])["ended"] == true);
             assert_eq!(self.json(&["job", "status", job])["state"], "completed", "{job}");
         }
+    }
+}
+
+impl RunsGrey for Machine {
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path(name)
+    }
+
+    fn command_of(&self, program: &Path, arguments: &[&str]) -> Command {
+        let mut command = self.home.command_of(program, arguments);
+        self.clock.wear("machine", &mut command);
+        command.envs(self.environment.iter().map(|(name, value)| (name, value)));
+        match &self.network {
+            Some(network) => network.enter(&command),
+            None => command,
+        }
+    }
+
+    /// A failure shows the log of the node too, which says why old data has not opened.
+    fn ok(&self, arguments: &[&str]) -> String {
+        let ran = self.grey(arguments);
+        assert_eq!(ran.status, 0, "{arguments:?}: {}{}", ran.errors, self.log());
+        ran.text
     }
 }
 

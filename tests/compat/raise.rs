@@ -10,6 +10,7 @@ use grey_disk::DirectoryDisk;
 use grey_proof::Digest;
 use grey_replica::{LogEntry, LogEntryKind, PersistBatch};
 use grey_store::{Storage, StorageOptions};
+use grey_testkit::RunsGrey;
 use grey_testkit::wait_until;
 
 use super::killed::Killed;
@@ -92,7 +93,7 @@ impl Killed {
             }
         }
         self.assert_results_are_kept();
-        machine.text(&["cluster", "snapshot", "waiting.snapshot"]);
+        machine.ok(&["cluster", "snapshot", "waiting.snapshot"]);
         let after = machine.status();
         assert_eq!(after["feature_level"], release.level);
         assert_eq!((&after["reports"], &after["jobs_live"]), (&before["reports"], &before["jobs_live"]));
@@ -115,12 +116,12 @@ fn copy_from_before_the_raise_restores_with_every_result_and_proof_at_the_old_le
         std::fs::rename(home.path("s1/root.key"), home.path("root.key")).unwrap();
         std::fs::remove_dir_all(home.path("s1")).unwrap();
         killed.machine.environment.clear();
-        killed.machine.text(&["cluster", "snapshot", "--check", "copy/cluster.snapshot"]);
+        killed.machine.ok(&["cluster", "snapshot", "--check", "copy/cluster.snapshot"]);
         let (directory, server) = (home.path("s1"), killed.fact("server"));
         let restore =
             ["--data-dir", directory.to_str().unwrap(), "cluster", "restore", "copy/cluster.snapshot"];
         let flags = ["--root-key", "root.key", "--name", "s1", "--listen", server, "--advertise", server];
-        killed.machine.text(&[&restore[..], &flags[..]].concat());
+        killed.machine.ok(&[&restore[..], &flags[..]].concat());
         killed.start_server("s1");
         killed.until_raised();
         // Then: it had the old level, so it was copied again.
@@ -140,8 +141,8 @@ fn dead_server_holds_up_the_raise_until_it_is_blocked_or_removed() {
         killed.start_server("s1");
         killed.start_worker();
         killed.assert_waits(&release, &["earlier release: s2", "`grey node block NAME`"]);
-        assert!(killed.machine.text(&["node", "list"]).contains("s2"));
-        killed.machine.text(&["node", action, "s2"]);
+        assert!(killed.machine.ok(&["node", "list"]).contains("s2"));
+        killed.machine.ok(&["node", action, "s2"]);
         killed.until_raised();
         assert!(killed.copy(&release).join("cluster.snapshot").exists());
         killed.assert_is_whole();

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use grey_core::{NEWEST_FEATURE_LEVEL, OLDEST_SERVED_LEVEL};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Ran, free_port, require, wait_until};
 use serde_json::Value;
 
@@ -11,14 +12,14 @@ use super::{Release, releases};
 
 impl Machine {
     fn verify(&self, root: &Path, proof: &Path) {
-        let verified = self.text(&["verify", "--root", root.to_str().unwrap(), proof.to_str().unwrap()]);
+        let verified = self.ok(&["verify", "--root", root.to_str().unwrap(), proof.to_str().unwrap()]);
         assert!(verified.contains("The proof holds"), "{verified}");
     }
 
     /// Fetches the proof of a task, which says what the kept one says, under the kept root.
     fn prove(&self, release: &Release, task: &str, kept: &str, root: &str) {
         let fetched = self.home.path("fetched.json");
-        self.text(&["task", "proof", task, "--out", fetched.to_str().unwrap()]);
+        self.ok(&["task", "proof", task, "--out", fetched.to_str().unwrap()]);
         let proof: Value = serde_json::from_str(&std::fs::read_to_string(&fetched).unwrap()).unwrap();
         let kept = release.json(kept);
         for part in ["type", "statement", "result"] {
@@ -57,10 +58,10 @@ fn a_kept_local_directory_opens_with_its_jobs_results_and_proofs_and_goes_on() {
             assert_holds(&machine.json(&["job", "result", job]), kept, job);
         }
         for (task, logs) in &release.local_logs {
-            assert_eq!(machine.text(&["task", "logs", task]), *logs);
+            assert_eq!(machine.ok(&["task", "logs", task]), *logs);
         }
         let results = machine.home.path("results");
-        machine.text(&["task", "result", "t2", "--results", results.to_str().unwrap()]);
+        machine.ok(&["task", "result", "t2", "--results", results.to_str().unwrap()]);
         assert_eq!(std::fs::metadata(results.join("big.txt")).unwrap().len(), release.big_file_bytes);
         for (task, kept) in [("t1", "local.t1.proof.json"), ("t2", "local.t2.proof.json")] {
             machine.prove(&release, task, kept, "local.root.json");
@@ -73,8 +74,8 @@ fn a_kept_local_directory_opens_with_its_jobs_results_and_proofs_and_goes_on() {
         }
         // Then: the cluster finishes the work that ran, and takes and runs new work.
         machine.assert_jobs_complete(release.resumed_jobs("local"));
-        assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
-        machine.text(&["down"]);
+        assert_eq!(machine.ok(&["run", "--", "echo", "more"]), "more\n");
+        machine.ok(&["down"]);
         let count = |list: Value| list["jobs"].as_array().unwrap().len();
         assert_eq!(count(machine.json(&["job", "list"])), count(release.jobs("local")) + 1);
     }
@@ -91,10 +92,10 @@ fn kept_local_directory_is_copied_once_before_its_level_rises() {
         let name = format!("before-level-{}", release.level + 1);
         let machine = Machine::with(&release, "local");
         let (data, moved) = (machine.home.data(), machine.home.path("later"));
-        assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
+        assert_eq!(machine.ok(&["run", "--", "echo", "more"]), "more\n");
         assert_eq!(machine.json(&["cluster", "status"])["feature_level"], NEWEST_FEATURE_LEVEL);
         assert!(machine.log().contains(&name), "{}", machine.log());
-        machine.text(&["down"]);
+        machine.ok(&["down"]);
         // When: the owner goes back to the copy.
         std::fs::rename(data, &moved).unwrap();
         std::fs::rename(moved.join(&name), data).unwrap();
@@ -103,12 +104,12 @@ fn kept_local_directory_is_copied_once_before_its_level_rises() {
         assert_holds(&jobs, &kept, "jobs");
         assert_eq!(jobs["jobs"].as_array().unwrap().len(), kept["jobs"].as_array().unwrap().len());
         let results = machine.home.path("results");
-        machine.text(&["task", "result", "t2", "--results", results.to_str().unwrap()]);
+        machine.ok(&["task", "result", "t2", "--results", results.to_str().unwrap()]);
         assert_eq!(std::fs::metadata(results.join("big.txt")).unwrap().len(), release.big_file_bytes);
-        machine.text(&["down"]);
+        machine.ok(&["down"]);
         std::fs::remove_dir_all(data.join(&name)).unwrap();
         // Then: a cluster at the newest level makes no copy.
-        machine.text(&["job", "list"]);
+        machine.ok(&["job", "list"]);
         for entry in std::fs::read_dir(data).unwrap() {
             let entry = entry.unwrap();
             assert!(!entry.file_name().to_string_lossy().starts_with("before-level-"), "{entry:?}");
@@ -136,12 +137,12 @@ fn kept_local_directory_stays_at_its_level_while_it_cannot_be_copied() {
             assert!(machine.status()["health"].to_string().contains("cannot save a copy"));
             assert_holds(&machine.json(&["job", "list"]), &release.jobs("local"), "jobs");
             for (task, logs) in &release.local_logs {
-                assert_eq!(machine.text(&["task", "logs", task]), *logs);
+                assert_eq!(machine.ok(&["task", "logs", task]), *logs);
             }
         }
         assert_eq!(machine.level(), u64::from(release.level));
         assert!(machine.log().contains("cannot be copied"), "{}", machine.log());
-        machine.text(&["down"]);
+        machine.ok(&["down"]);
         std::fs::remove_file(obstacle).unwrap();
         assert_eq!(machine.json(&["cluster", "status"])["feature_level"], NEWEST_FEATURE_LEVEL);
     }
@@ -160,9 +161,9 @@ fn a_kept_server_and_its_worker_go_on_with_what_they_had() {
         assert_holds(&machine.json(&["cluster", "root"]), &release.json("cluster.root.json"), "root");
         machine.prove(&release, &release.proved_task, "cluster.proof.json", "cluster.root.json");
         wait_until("the worker is back", || {
-            machine.text(&["node", "list", "-o", "jsonl"]).contains("\"presence\":\"present\"")
+            machine.ok(&["node", "list", "-o", "jsonl"]).contains("\"presence\":\"present\"")
         });
-        assert_eq!(machine.text(&["run", "--", "echo", "more"]), "more\n");
+        assert_eq!(machine.ok(&["run", "--", "echo", "more"]), "more\n");
         // Then: the server has a certificate for browsers, although its cluster was founded without one.
         if require("curl") {
             let (ca_file, url) =
@@ -187,11 +188,11 @@ fn a_kept_snapshot_restores_and_its_proofs_hold() {
         let mut machine = Machine::with(&release, "cluster");
         let path = |name: &str| machine.home.path(name).to_str().unwrap().to_owned();
         let (snapshot, root_key, restored) = (path("kept.snapshot"), path("s1/root.key"), path("restored"));
-        machine.text(&["cluster", "snapshot", "--check", &snapshot]);
+        machine.ok(&["cluster", "snapshot", "--check", &snapshot]);
         let address = format!("127.0.0.1:{}", free_port());
         let server = ["--name", "s1", "--listen", &address, "--advertise", &address];
         let restore = ["--data-dir", &restored, "cluster", "restore", &snapshot, "--root-key", &root_key];
-        machine.text(&[&restore[..], &server[..]].concat());
+        machine.ok(&[&restore[..], &server[..]].concat());
         machine.start("restored", &[&["server"], &server[..]].concat());
         machine.operate("restored", &address);
         let copy = machine.home.path("restored").join(format!("before-level-{}", release.level + 1));
@@ -222,7 +223,7 @@ fn kept_bundles_and_bills_verify_offline_under_their_roots() {
         for cluster in ["local", "cluster"] {
             let path = |name: &str| release.path(&format!("{cluster}.{name}")).to_str().unwrap().to_owned();
             let (root, bundle, bill) = (path("root.json"), path("cached.bundle"), path("bill.json"));
-            let verified = machine.text(&[
+            let verified = machine.ok(&[
                 "verify",
                 "--root",
                 &root,
@@ -231,11 +232,11 @@ fn kept_bundles_and_bills_verify_offline_under_their_roots() {
                 "cached.toml",
                 "--allow-partial",
             ]);
-            machine.text(&["verify", "--root", &root, &bundle]);
+            machine.ok(&["verify", "--root", &root, &bundle]);
             assert!(verified.contains("holds    proofs"), "{verified}");
             let is_unknown = verified.contains("it is unknown whether somebody entered");
             assert_eq!(is_unknown, release.version == "0.3.0", "{verified}");
-            let verified = machine.text(&["verify", "--root", &root, &bill]);
+            let verified = machine.ok(&["verify", "--root", &root, &bill]);
             assert!(verified.contains("All proofs hold"), "{verified}");
         }
     }

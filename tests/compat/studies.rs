@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, require};
 use serde_json::Value;
 

@@ -9,6 +9,7 @@ use bazel_remote_apis::build::bazel::remote::execution::v2::{
     ActionResult, Digest, ExecuteResponse, GetActionResultRequest, WaitExecutionRequest,
 };
 use bazel_remote_apis::google::longrunning::operation;
+use grey_testkit::RunsGrey;
 use grey_testkit::bucket::TestBucket;
 use grey_testkit::machine::Namespaces;
 use grey_testkit::{finish, free_port, require, runtime, wait_until};
@@ -91,8 +92,7 @@ impl Work {
         let job = self.machine.json(command)["job"].as_str().unwrap().to_owned();
         let mut waiting = String::new();
         wait_until("every task has hit", || {
-            let now =
-                self.machine.text(&["task", "list", "--job", &job, "--state", "pending", "-o", "jsonl"]);
+            let now = self.machine.ok(&["task", "list", "--job", &job, "--state", "pending", "-o", "jsonl"]);
             if now != waiting {
                 println!("waiting:\n{now}");
                 waiting = now;
@@ -200,9 +200,9 @@ fn result_of_a_release_hits_until_a_file_that_it_has_read_changes() {
         work.start_worker();
         let run = ["run", "--cache=strict", "--", "/bin/cat", file, "/proc/sys/kernel/random/uuid"];
         assert!(first.status().unwrap().success());
-        assert_eq!(work.machine.text(&run), work.fact("reader_output"));
+        assert_eq!(work.machine.ok(&run), work.fact("reader_output"));
         assert!(second.status().unwrap().success());
-        assert!(work.machine.text(&run).starts_with("second\n"));
+        assert!(work.machine.ok(&run).starts_with("second\n"));
     }
 }
 
@@ -210,7 +210,7 @@ fn result_of_a_release_hits_until_a_file_that_it_has_read_changes() {
 fn bundles_of_a_release_verify_with_watched_reads_and_with_an_environment() {
     for release in releases_with_watched_work() {
         let machine = Work::unpack(&release, "work").machine;
-        let verify = |words: &[&str]| machine.text(&[&["verify", "--root", "root.json"], words].concat());
+        let verify = |words: &[&str]| machine.ok(&[&["verify", "--root", "root.json"], words].concat());
         verify(&["watched.bundle", "--strict", "--task-file", "watched.yaml", "--results", "watched"]);
         let verified = verify(&["environment.bundle", "--verbose"]);
         assert!(verified.contains("inputs    the environment"), "{verified}");
@@ -256,8 +256,8 @@ fn objects_that_a_release_wrote_to_its_bucket_are_found_and_served() {
         work.machine.environment.retain(|(name, _)| !name.contains("ACCESS_KEY"));
         work.machine.environment.push(("AWS_SKIP_SIGNATURE", "true".to_owned()));
         work.start_server();
-        assert!(work.machine.text(&["task", "logs", "t1"]).ends_with("\n4999\n5000\n"));
-        work.machine.text(&["task", "result", "t1", "--results", "results"]);
+        assert!(work.machine.ok(&["task", "logs", "t1"]).ends_with("\n4999\n5000\n"));
+        work.machine.ok(&["task", "result", "t1", "--results", "results"]);
         let output = std::fs::read_to_string(work.machine.home.path("results/output")).unwrap();
         assert!(output == "onput\n".repeat(1_500_000), "the output differs");
         // Then: a job with the same input needs no upload.

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::machine::within;
 use grey_testkit::{require, runtime, wait_until};
@@ -65,7 +66,7 @@ fn submit(cluster: &TestCluster, layers: &[&Value], script: &str, mut task: Valu
 /// The standard output of a task that succeeds or else its message, and its result.
 fn ended(cluster: &TestCluster, task: &str) -> (String, Value) {
     let status = cluster.grey(&["task", "wait", task]).status;
-    let result = cluster.json(&["task", "status", task]).unwrap()["result"].take();
+    let result = cluster.json(&["task", "status", task])["result"].take();
     (
         if status == 0 { cluster.grey(&["task", "logs", task]).text } else { result["message"].to_string() },
         result,
@@ -95,7 +96,7 @@ fn environment_is_unpacked_once_for_100_tasks_a_new_project_and_a_restarted_work
     let cluster = with_worker();
     let packages = packages(&cluster, "word");
     let [_, job] = submit(&cluster, &[&packages], "test $(tool) = word", json!({ "count": 100 }));
-    assert_eq!(cluster.grey(&["job", "wait", &job]).status, 0);
+    cluster.ok(&["job", "wait", &job]);
     for version in ["1", "2"] {
         let script = "app; echo '' $A $B $(stat -c %Y $GREY_ENVIRONMENT/bin/tool) | tee src/new";
         let task = json!({ "env": { "B": "own", "PATH": "/usr/bin:/bin" } });

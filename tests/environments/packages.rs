@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::author::Author;
 use grey_testkit::package_index::{PackageIndex, Wheel, uv};
 use grey_testkit::{Home, Ran};

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::os::fd::AsRawFd;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::user::User;
 use grey_testkit::{Home, wait_until};
 

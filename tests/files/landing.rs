@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, kill, wait_until};
 

@@ -1,6 +1,7 @@
 //! The files that a result has.
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use grey_testkit::user::{User, assert_has};
 
 use super::said;

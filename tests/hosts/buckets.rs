@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::bucket::TestBucket;
 use grey_testkit::hosts::{Hosts, OPERATOR, STORE};
 use grey_testkit::wait_until;

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::bucket::TestBucket;
 use grey_testkit::hosts::{Hosts, STORE};
 use grey_testkit::wait_until;

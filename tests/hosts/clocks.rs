@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::hosts::{Hosts, OPERATOR};
 use grey_testkit::wait_until;
 use serde_json::json;
@@ -31,8 +32,11 @@ fn loses_nothing(hosts: &Hosts, trouble: impl FnOnce()) {
     trouble();
     hosts.doctor_becomes_quiet();
     wait_until("the schedule is due within a day", || {
-        let due_ms = hosts.json(&["schedule", "show", "daily"])["next"][0]["at_ms"].as_i64().unwrap();
-        due_ms - hosts.json(&["cluster", "clock"])["time_ms"].as_i64().unwrap() <= DAY_S * 1_000
+        let due_ms = hosts.try_json(&["schedule", "show", "daily"]).unwrap_or_default()["next"][0]["at_ms"]
+            .as_i64()
+            .unwrap();
+        due_ms - hosts.try_json(&["cluster", "clock"]).unwrap_or_default()["time_ms"].as_i64().unwrap()
+            <= DAY_S * 1_000
     });
     result.assert_whole();
     assert!(cached(hosts, "before") == hit, "the cache has lost a result");

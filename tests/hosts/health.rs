@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::hosts::{Hosts, METRICS_PORT, OPERATOR};
 use grey_testkit::prometheus::{ALERTS, dashboard_queries};
 use grey_testkit::{manual, runtime, wait_until};

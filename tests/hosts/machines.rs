@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::hosts::{Hosts, PORT};
 use grey_testkit::machine::within;
 use grey_testkit::{Home, Ran, grey_binary, kill, repository, require, wait_until};
@@ -230,7 +231,7 @@ fn vanished_machine_is_declared_off_only_after_its_stop() {
     hosts.network.pull_cable("m1");
     wait_until("the first stop fails", || hosts.log("scaler").contains("is not stopped yet"));
     hosts.doctor_names("worker_lost", "rented-");
-    assert_eq!(hosts.json(&["task", "status", "t1"])["attempt"], 1);
+    assert_eq!(hosts.try_json(&["task", "status", "t1"]).unwrap_or_default()["attempt"], 1);
     hosts.power_off("m1");
     hosts.network.plug_in("m1");
     fs::write(hosts.path("off"), "").unwrap();

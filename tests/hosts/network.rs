@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClientError};
+use grey_testkit::RunsGrey;
 use grey_testkit::hosts::Hosts;
 use grey_testkit::{NDJSON, runtime, wait_until};
 use serde_json::{Value, json};
@@ -173,7 +174,9 @@ fn worker_that_reaches_only_followers_keeps_its_tasks() {
     // Secrets and programs inside of tasks need further calls to the leader.
     let job = hosts.submit("sleep 600", json!({}));
     let sleeper = hosts.task_of(&job);
-    wait_until("the task runs", || hosts.json(&["task", "status", &sleeper])["state"] == "running");
+    wait_until("the task runs", || {
+        hosts.try_json(&["task", "status", &sleeper]).unwrap_or_default()["state"] == "running"
+    });
     assert_eq!(hosts.ok(&["task", "exec", &sleeper, "--", "echo", "inside"]).trim(), "inside");
     hosts.ok(&["job", "cancel", &job]);
     std::fs::write(hosts.path("word"), "confidential").unwrap();

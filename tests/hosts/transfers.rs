@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::hosts::Hosts;
 use grey_testkit::wait_until;
 use serde_json::{Value, json};

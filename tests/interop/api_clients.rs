@@ -5,6 +5,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::python::{installed, python};
 use grey_testkit::{Home, Ran, kill};
 use serde_json::Value;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::package_index::uv;
 use grey_testkit::{Home, Ran, grey_binary, require};
 

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::bazel::in_project;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::python::installed;
@@ -45,7 +46,7 @@ const SCRIPT: &str = r#"
 
 fn builds(version: &str) {
     let cluster = TestCluster::of_three();
-    assert_eq!(cluster.grey(&["cluster", "disconnect", "--max", "3s"]).status, 0);
+    cluster.ok(&["cluster", "disconnect", "--max", "3s"]);
     ["w1", "w2"].into_iter().for_each(|worker| cluster.start_worker(worker));
     wait_until("the workers have joined", || cluster.workers() == 2);
     let leader =

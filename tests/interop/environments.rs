@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::package_index::PackageIndex;
 use grey_testkit::{Home, Ran, conda_program, missing};
 use serde_json::json;

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::slurm::Slurm;
 use grey_testkit::{grey_binary, wait_until};
@@ -20,12 +21,12 @@ fn job_on_a_cluster_without_workers_runs_in_allocations_that_are_given_back() {
     autoscaler.env("SLURM_CONF", slurm.configuration());
     std::fs::write(cluster.path("job.toml"), "version = 1\n[[task]]\ncommand = ['true']\ncpu = 1\ncount = 2")
         .unwrap();
-    assert_eq!(cluster.grey(&["submit", "job.toml"]).status, 0);
+    cluster.ok(&["submit", "job.toml"]);
     cluster.spawn("autoscaler", autoscaler);
     let states = || slurm.run(&["squeue", "--noheader", "--states=all", "--format=%T"]).text;
     wait_until("an allocation runs", || states().contains("RUNNING"));
     let started = Instant::now();
-    assert_eq!(cluster.grey(&["task", "wait", "t1"]).status, 0);
+    cluster.ok(&["task", "wait", "t1"]);
     println!("the task has ended {:?} after the start of its allocation", started.elapsed());
     wait_until("both machines are stopped", || cluster.said("autoscaler").matches("is stopped").count() == 2);
     wait_until("Slurm has its allocations back", || slurm.run(&["squeue", "--noheader"]).text.is_empty());

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use grey_testkit::python::installed;
 use grey_testkit::shell::with_slurm_commands;
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::accounts::{ADA, Accounts, LAB};
 use grey_testkit::bazel::in_project;
 use grey_testkit::bucket::TestBucket;
@@ -144,7 +145,7 @@ fn leader(cluster: &TestCluster) -> Option<&'static str> {
 fn training_worker(cluster: &TestCluster) -> String {
     let mut worker = None;
     wait_until("the training runs", || {
-        let task = cluster.json(&["task", "status", "t1"]).filter(|task| task["state"] == "running");
+        let task = cluster.try_json(&["task", "status", "t1"]).filter(|task| task["state"] == "running");
         worker = task.map(|task| task["node"].as_str().unwrap().to_owned());
         worker.is_some()
     });
@@ -152,9 +153,8 @@ fn training_worker(cluster: &TestCluster) -> String {
 }
 
 fn check_bill(cluster: &TestCluster, team: &str, tasks: u32) {
-    let report =
-        cluster.json(&["tenant", "usage", "--from", "24h", "--tenant", team, "--bill", team]).unwrap();
-    let verified = cluster.json(&["verify", "--root", "root.json", team]).unwrap();
+    let report = cluster.json(&["tenant", "usage", "--from", "24h", "--tenant", team, "--bill", team]);
+    let verified = cluster.json(&["verify", "--root", "root.json", team]);
     let (stated, summed) = (&report["rows"][0], &verified["usage"][0]);
     assert!(stated["completed"] == tasks && stated["cost_micros"].as_u64() > Some(0), "{stated}");
     for amount in ["completed", "failed", "cancelled", "cpu_ms", "reserved_cpu_ms", "cost_micros"] {

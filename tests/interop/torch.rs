@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::conda_program;
 use grey_testkit::hosts::Hosts;
 use grey_testkit::machine::within;

@@ -7,6 +7,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Ran, wait_until};
 use libc::{c_int, c_long};
 
@@ -229,7 +230,7 @@ fn status(name: &str) -> String {
 
 /// Starts a task of another tenant that waits. Returns a file in its working directory.
 fn neighbour(machine: &Machine) -> String {
-    machine.text(&["tenant", "create", "neighbour"]);
+    machine.ok(&["tenant", "create", "neighbour"]);
     let task = "command = ['sh', '-c', 'echo private >file; sleep 600']".to_owned();
     machine.submit("tenant = 'neighbour'\n", &[task]);
     let attempts = machine.data().join("attempts");
@@ -294,7 +295,7 @@ fn every_attempt_fails_with_its_outcome() {
 #[test]
 fn attempts_have_a_user_of_their_own_where_grey_is_root() {
     as_each_user(|machine| {
-        let user = || machine.text(&["run", "--sandbox", "full", "--", "sh", "-c", "id -u; id -G; id -un"]);
+        let user = || machine.ok(&["run", "--sandbox", "full", "--", "sh", "-c", "id -u; id -G; id -un"]);
         let text = user();
         let mut lines = text.lines();
         let number: u32 = lines.next().unwrap().parse().unwrap();

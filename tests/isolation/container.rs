@@ -1,5 +1,6 @@
 //! Programs that expect a container: they read their cgroup, and talk over a loopback interface.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::forwarding::{ECHO_SERVER, forwarded};
 use grey_testkit::{finish, require};
 
@@ -28,7 +29,7 @@ fn tasks_listen_at_the_same_port_of_their_own_loopback_and_users_reach_each() {
         let job = machine.submit("", &[task]);
         let forwarding =
             ["t2", "t3"].map(|task| forwarded(machine.command(&["task", "port", task, "0:8888"])));
-        machine.text(&["job", "cancel", &job]);
+        machine.ok(&["job", "cancel", &job]);
         assert_eq!(forwarding.map(|child| finish(child).status), [0, 0]);
     });
 }

@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::image::image;
 use grey_testkit::user::{User, assert_has};
@@ -148,7 +149,7 @@ fn damaged_environment_is_unpacked_again() {
 fn damaged_image_is_unpacked_again_also_while_a_task_still_runs_in_it() {
     as_each_user(|machine| {
         let file = machine.file("app.tar", &image(&json!({ "Env": ["PATH=/bin"] }))).display().to_string();
-        let note = || machine.text(&["run", "--image", &file, "--", "cat", "/app/note"]);
+        let note = || machine.ok(&["run", "--image", &file, "--", "cat", "/app/note"]);
         let damage_all = || {
             for tree in entries(&machine.data().join("trees")) {
                 damage(&tree.join("root/app/note"));
@@ -160,7 +161,7 @@ fn damaged_image_is_unpacked_again_also_while_a_task_still_runs_in_it() {
 
         let script = "echo started; while :; do sleep 1; done";
         let running =
-            machine.text(&["run", "--detach", "-o", "name", "--image", &file, "--", "sh", "-c", script]);
+            machine.ok(&["run", "--detach", "-o", "name", "--image", &file, "--", "sh", "-c", script]);
         wait_until("the task runs", || machine.grey(&["task", "logs", running.trim()]).text == "started\n");
         damage_all();
         assert_eq!(note(), "from the image\n");

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use grey_testkit::Ran;
+use grey_testkit::RunsGrey;
 
 use super::machine::as_each_user;
 
@@ -26,7 +27,7 @@ fn task_gets_the_nodes_and_files_of_its_own_devices() {
             "devices": [node(0, "/dev/zero"), node(1, "/dev/full")],
         });
         std::fs::write(directory.join("cards.json"), specification.to_string()).unwrap();
-        machine.text(&["down"]);
+        machine.ok(&["down"]);
         let mut first = machine.command(&["run", "true"]);
         first.env("GREY_WORKER_DEVICES", "gpu=2").env("GREY_CDI_DIRS", &directory);
         let ran = Ran::of(first.output().unwrap());

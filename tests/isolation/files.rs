@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{processes_with, wait_until};
 
 use super::machine::as_each_user;

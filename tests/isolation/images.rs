@@ -3,6 +3,7 @@
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::image::{add, image, image_with};
 use serde_json::{Value, json};
 use tar::Builder;
@@ -54,7 +55,7 @@ fn task_runs_in_its_image_and_sees_nothing_of_the_machine() {
         }
         assert_eq!(std::fs::read_to_string(Path::new(&to).join("kept")).unwrap(), "an input\n");
         // Then: with a network, it has the resolvers of a task without an image.
-        machine.text(&["tenant", "network", "default", "host"]);
+        machine.ok(&["tenant", "network", "default", "host"]);
         let resolvers = ["--network", "host", "--", "cat", "/etc/resolv.conf"];
         let without_image = machine.grey(&[&["run", "--sandbox", "full"], &resolvers[..]].concat());
         assert_eq!((run(&resolvers).text, without_image.status), (without_image.text, 0));
@@ -197,7 +198,7 @@ fn links_of_an_image_create_nothing_on_the_machine() {
                 machine.grey(&["--data-dir", &data, "run", "--image", files.to_str().unwrap(), "--", "true"])
             })
             .collect();
-        machine.text(&["--data-dir", &data, "down"]);
+        machine.ok(&["--data-dir", &data, "down"]);
         assert_eq!(std::fs::read_dir(&outside).unwrap().count(), 0);
         assert!(ran.iter().all(|ran| ran.errors.contains("attempt 1")), "{ran:?}");
     });

@@ -7,6 +7,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use grey_api::ClusterStatus;
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, grey_binary, missing, require};
 use rustix::process::{geteuid, getpid};
 
@@ -90,7 +91,7 @@ impl Machine {
         let machine = Machine { home, who, binary, groups };
         assert_eq!(machine.grey(&["run", "--", "true"]).status, 0);
         let status: ClusterStatus =
-            serde_json::from_str(&machine.text(&["cluster", "status", "--json"])).unwrap();
+            serde_json::from_str(&machine.ok(&["cluster", "status", "--json"])).unwrap();
         if status.workers[0].sandbox != "full" {
             let doctor = machine.grey(&["doctor"]).text;
             let warnings: Vec<&str> = doctor.lines().filter(|line| line.contains("isolation")).collect();
@@ -109,24 +110,52 @@ impl Machine {
         self.home.kill_9();
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
-        self.home.path(name)
-    }
-
     pub fn data(&self) -> &Path {
         self.home.data()
     }
 
-    /// The binary as this user, not started.
-    pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = self.home.command_of(&self.binary, arguments);
+    /// Runs the binary as the user of the tests, on the same data directory.
+    pub fn grey_as_tester(&self, arguments: &[&str]) -> Ran {
+        self.home.grey(arguments)
+    }
+
+    /// Runs a shell script at the level `full`, with more arguments of `grey run`.
+    pub fn run(&self, arguments: &[&str], script: &str) -> Ran {
+        self.grey(&[&["run", "--sandbox", "full"], arguments, &["--", "sh", "-c", script]].concat())
+    }
+
+    /// Submits tasks at the level `full`, each from the lines of its table in a task file. Returns the job.
+    pub fn submit(&self, head: &str, tasks: &[String]) -> String {
+        let tasks =
+            tasks.iter().map(|task| format!("[[task]]\nconstraints = {{ sandbox = 'full' }}\n{task}\n"));
+        let file =
+            self.file("tasks.toml", format!("version = 1\n{head}{}", tasks.collect::<String>()).as_bytes());
+        self.ok(&["submit", "-q", "-o", "name", file.to_str().unwrap()]).trim().to_owned()
+    }
+
+    /// Writes a file that this user can read.
+    pub fn file(&self, name: &str, content: &[u8]) -> PathBuf {
+        let path = self.path(name);
+        std::fs::write(&path, content).unwrap();
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o644)).unwrap();
+        path
+    }
+}
+
+impl RunsGrey for Machine {
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path(name)
+    }
+
+    fn command_of(&self, program: &Path, arguments: &[&str]) -> Command {
+        let mut command = self.home.command_of(program, arguments);
         if !self.groups.is_empty() {
             let entrances: Vec<PathBuf> =
                 self.groups.iter().map(|group| group.join("cgroup.procs")).collect();
             let mut entering = Command::new("sh");
             let text = "for file in $ENTRANCES; do echo 0 >$file; done; exec setpriv --reuid \"$0\" --regid \"$0\" \
                         --clear-groups \"$@\"";
-            entering.args(["-c", text, &ORDINARY.to_string()]).arg(&self.binary).args(arguments);
+            entering.args(["-c", text, &ORDINARY.to_string()]).arg(program).args(arguments);
             let entrances: Vec<&str> = entrances.iter().map(|entrance| entrance.to_str().unwrap()).collect();
             entering.env("ENTRANCES", entrances.join(" ")).current_dir(self.home.path(""));
             for (name, value) in command.get_envs() {
@@ -141,42 +170,8 @@ impl Machine {
         command
     }
 
-    /// Runs the binary as the user of the tests, on the same data directory.
-    pub fn grey_as_tester(&self, arguments: &[&str]) -> Ran {
-        self.home.grey(arguments)
-    }
-
-    pub fn grey(&self, arguments: &[&str]) -> Ran {
-        Ran::of(self.command(arguments).output().unwrap())
-    }
-
-    /// The output of a command that must succeed.
-    pub fn text(&self, arguments: &[&str]) -> String {
-        let ran = self.grey(arguments);
-        assert_eq!(ran.status, 0, "{arguments:?}: {}", ran.errors);
-        ran.text
-    }
-
-    /// Runs a shell script at the level `full`, with more arguments of `grey run`.
-    pub fn run(&self, arguments: &[&str], script: &str) -> Ran {
-        self.grey(&[&["run", "--sandbox", "full"], arguments, &["--", "sh", "-c", script]].concat())
-    }
-
-    /// Submits tasks at the level `full`, each from the lines of its table in a task file. Returns the job.
-    pub fn submit(&self, head: &str, tasks: &[String]) -> String {
-        let tasks =
-            tasks.iter().map(|task| format!("[[task]]\nconstraints = {{ sandbox = 'full' }}\n{task}\n"));
-        let file =
-            self.file("tasks.toml", format!("version = 1\n{head}{}", tasks.collect::<String>()).as_bytes());
-        self.text(&["submit", "-q", "-o", "name", file.to_str().unwrap()]).trim().to_owned()
-    }
-
-    /// Writes a file that this user can read.
-    pub fn file(&self, name: &str, content: &[u8]) -> PathBuf {
-        let path = self.path(name);
-        std::fs::write(&path, content).unwrap();
-        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o644)).unwrap();
-        path
+    fn command(&self, arguments: &[&str]) -> Command {
+        self.command_of(&self.binary, arguments)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 
 use grey_testkit::Ran;
+use grey_testkit::RunsGrey;
 
 use super::machine::as_each_user;
 
@@ -17,7 +18,7 @@ fn task_reads_and_writes_only_as_operator_and_task_allow() {
         }
         std::os::unix::fs::symlink("/etc/shadow", scratch.join("link")).unwrap();
         // Given: a local cluster that was started with both directories.
-        machine.text(&["down"]);
+        machine.ok(&["down"]);
         let mut first = machine.command(&["run", "true"]);
         let declared = format!("data={},scratch={}:rw", data.display(), scratch.display());
         let ran = Ran::of(first.env("GREY_WORKER_MOUNTS", declared).output().unwrap());
@@ -41,7 +42,7 @@ fn task_reads_and_writes_only_as_operator_and_task_allow() {
         // Then: its files there do not count for its disk cap.
         let task = "disk = '1MiB'\nmounts = [{ name = 'scratch', writable = true }]\n\
                     command = ['sh', '-c', 'head -c 3000000 /dev/zero >/mnt/scratch/large']";
-        machine.text(&["job", "wait", &machine.submit("", &[task.to_owned()])]);
+        machine.ok(&["job", "wait", &machine.submit("", &[task.to_owned()])]);
         assert_eq!(scratch.join("large").metadata().unwrap().len(), 3_000_000);
         // Then: a link of an image that misleads the path of a directory is no fault of the worker.
         for directory in ["image/dev/null", "image/real"] {

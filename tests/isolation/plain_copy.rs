@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use grey_proof::{Digest, DigestBuilder};
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::user::User;
 use grey_testkit::{Home, Ran, finish, kill, require, wait_until};
@@ -249,7 +250,7 @@ fn compare_like_shell(machine: &Machine, case: &Case) {
         found.retain(|path, _| !path.to_string_lossy().contains("grey"));
         found
     };
-    machine.text(&["init", project.to_str().unwrap()]);
+    machine.ok(&["init", project.to_str().unwrap()]);
     assert!(finish(start("true")).errors.contains("not sent: a, d/a, d/e/;"));
     std::fs::write(project.join(".greyignore"), "!a\n!e").unwrap();
     let mut random = Random(case.seed);

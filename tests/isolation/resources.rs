@@ -1,6 +1,7 @@
 //! Tasks that take all that they can get. Each ends with a named outcome, and the next task runs as usual.
 
 use grey_api::TaskResult;
+use grey_testkit::RunsGrey;
 
 use super::machine::{Machine, as_each_user};
 
@@ -84,8 +85,7 @@ const BOMBS: &[Bomb] = &[
 
 /// Compares the result of an attempt with what was expected.
 fn difference(machine: &Machine, bomb: &Bomb, task: &str) -> Option<String> {
-    let result: TaskResult =
-        serde_json::from_str(&machine.text(&["task", "result", task, "--json"])).unwrap();
+    let result: TaskResult = serde_json::from_str(&machine.ok(&["task", "result", task, "--json"])).unwrap();
     let says = match result.outcome.as_str() {
         "exited" => machine.grey(&["task", "logs", task]).errors,
         _ => result.message.clone(),
@@ -105,7 +105,7 @@ fn tasks_that_take_everything_end_with_a_named_outcome() {
             .collect();
         let job = machine.submit("", &tasks);
         assert_eq!(machine.grey(&["job", "wait", &job]).status, 1);
-        let listed = machine.text(&["task", "list", "--job", &job, "-o", "name"]);
+        let listed = machine.ok(&["task", "list", "--job", &job, "-o", "name"]);
         let wrong: Vec<String> = BOMBS
             .iter()
             .zip(listed.lines())
@@ -121,7 +121,7 @@ fn task_with_the_lowest_cap_on_open_files_starts_and_finds_its_host() {
     as_each_user(|machine| {
         let task =
             "open_files = 16\ncommand = ['sh', '-c', 'test $(ulimit -n) = 16 && getent hosts $(uname -n)']";
-        machine.text(&["job", "wait", &machine.submit("", &[task.to_owned()])]);
+        machine.ok(&["job", "wait", &machine.submit("", &[task.to_owned()])]);
     });
 }
 

@@ -1,6 +1,7 @@
 //! Large inputs, which a worker that is root shares between attempts, and others copy.
 
 use super::machine::{Who, as_each_user};
+use grey_testkit::RunsGrey;
 
 #[test]
 fn task_can_write_rename_and_delete_a_large_input_and_no_other_task_sees_that() {
@@ -10,7 +11,7 @@ fn task_can_write_rename_and_delete_a_large_input_and_no_other_task_sees_that() 
         for level in ["pid-namespace", "full"] {
             let run = |options: &[&str], script: &str| {
                 let common = ["run", "--sandbox", level, "--in", "large", "--output-limit", "1GiB"];
-                machine.text(&[&common, options, &["--", "sh", "-c", script]].concat())
+                machine.ok(&[&common, options, &["--", "sh", "-c", script]].concat())
             };
             assert_eq!(
                 run(&[], "printf changed! 1<>large; head -c 16 large; rm large; ls"),

@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::machine::within;
 use grey_testkit::{Ran, wait_until};
 
@@ -12,7 +13,7 @@ fn restart(machine: &Machine) {
     let shared = machine.path("shared");
     std::fs::create_dir_all(&shared).unwrap();
     std::fs::set_permissions(&shared, PermissionsExt::from_mode(0o1777)).unwrap();
-    machine.text(&["down"]);
+    machine.ok(&["down"]);
     let declared = format!("shared={}:rw", shared.display());
     let ran =
         Ran::of(machine.command(&["run", "true"]).env("GREY_WORKER_MOUNTS", declared).output().unwrap());
@@ -32,13 +33,13 @@ fn submit(machine: &Machine, script: &str) -> String {
 }
 
 fn private_files_stay_with_their_tenant(machine: &Machine) {
-    machine.text(&["tenant", "create", "ada"]);
+    machine.ok(&["tenant", "create", "ada"]);
     assert_eq!(run(machine, "default", "umask 077; mkdir private; echo mine > private/file").status, 0);
     let other = run(machine, "ada", "cat private/file");
     assert!(other.text.is_empty() && other.errors.contains("Permission denied"), "{other:?}");
     restart(machine);
     assert_eq!(run(machine, "default", "cat private/file").text, "mine\n");
-    machine.text(&["tenant", "user", "ada", "--uid", "41500", "--gid", "41600"]);
+    machine.ok(&["tenant", "user", "ada", "--uid", "41500", "--gid", "41600"]);
     assert_eq!(run(machine, "ada", "touch chosen $HOME/own && id -G").text, "41600\n");
     let file = machine.path("shared/chosen").metadata().unwrap();
     assert_eq!((file.uid(), file.gid()), (41_500, 41_600));
@@ -56,9 +57,9 @@ fn attempts_of_one_tenant_share_only_the_mount(machine: &Machine) {
                   touch private/done";
     let second = run(machine, "default", script);
     assert_eq!((second.status, second.text.as_str()), (0, ""), "{}", second.errors);
-    machine.text(&["job", "wait", &job]);
+    machine.ok(&["job", "wait", &job]);
     // The kernel counts the processes of all attempts of a user against this limit.
-    machine.text(&["down"]);
+    machine.ok(&["down"]);
     let run =
         machine.command(&["run", "--sandbox", "full", "--", "sh", "-c", "echo forked | cat | cat | cat"]);
     let mut limited = within(&["prlimit", "--nproc=2:"], &run);
@@ -73,9 +74,9 @@ fn tenant_has_a_lasting_user_of_its_own_where_the_worker_is_root() {
             private_files_stay_with_their_tenant(machine);
             return attempts_of_one_tenant_share_only_the_mount(machine);
         }
-        machine.text(&["tenant", "user", "default", "--uid", "41500"]);
+        machine.ok(&["tenant", "user", "default", "--uid", "41500"]);
         submit(machine, "true");
-        let explained = machine.text(&["task", "explain", "t3"]);
+        let explained = machine.ok(&["task", "explain", "t3"]);
         assert!(explained.contains("needs the Unix user of its tenant"), "{explained}");
     });
 }

@@ -1,6 +1,7 @@
 //! The arrays of version 2: a cache by item, placeholders everywhere, and empty and partial arrays.
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use grey_testkit::user::{User, assert_has};
 
 /// `clean` copies each sample that is not empty, `count` and `label` handle each copy, and `sum` lists their files. A task

@@ -1,5 +1,6 @@
 //! The result cache.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, wait_until};

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use grey_testkit::user::User;
 
 use crate::isolation::plain_copy::{Random, seeds};

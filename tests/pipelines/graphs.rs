@@ -1,5 +1,6 @@
 //! Arrays over output files, arrays that follow by item, and inputs from failed and from earlier work.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, wait_until};
 

@@ -1,6 +1,7 @@
 //! A pipeline that lives in a project: results by stage, names instead of ids, failures, and dry runs.
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use grey_testkit::user::{User, assert_has};
 
 /// `clean` fails for a sample with `bad`. The files of `count` clash.

@@ -1,6 +1,7 @@
 //! Bundles, and `grey verify --task-file`.
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use grey_testkit::user::{User, assert_has};
 
 const VERIFY: &str = "grey verify --root root.json job.bundle --task-file job.toml --results results";

@@ -1,5 +1,6 @@
 //! A result is reused only while everything that its task has read is unchanged.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, Ran, finish, require, wait_until};
@@ -261,7 +262,7 @@ fn task_at_full_runs_again_after_a_file_of_the_machine_has_changed() {
             return;
         }
         // The worker gets a directory of the test as `/usr/local`.
-        machine.text(&["down"]);
+        machine.ok(&["down"]);
         std::fs::create_dir(machine.path("local")).unwrap();
         let start = machine.command(&["run", "true"]);
         let mut within = std::process::Command::new("unshare");

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use grey_api::{Address, Client, JobCreated, JobStatus, TaskStatus};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, runtime, wait_until};
 use serde_json::Value;
 

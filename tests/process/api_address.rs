@@ -1,5 +1,6 @@
 //! The place at which a client finds the local cluster.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran};
 
 #[test]

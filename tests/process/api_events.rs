@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use grey_api::JobCreated;
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use serde_json::Value;
 
 /// A server-sent event.
@@ -67,13 +68,13 @@ fn submit(home: &Home, command: &str) -> String {
 #[test]
 fn event_stream_resumes_after_any_event_also_after_restart() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     // Given: a listener that has seen the first event of a job.
     let first = std::thread::scope(|scope| {
         let listening =
             scope.spawn(|| events(&home, "/v1/events", None, |event| event.kind == "submitted").1);
         while !listening.is_finished() {
-            assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+            home.ok(&["run", "--", "true"]);
         }
         listening.join().unwrap().remove(0)
     });
@@ -91,7 +92,7 @@ fn event_stream_resumes_after_any_event_also_after_restart() {
     assert_eq!(ids.len(), resumed.len(), "{resumed:?}");
     // A restarted server derives the same events from its log.
     home.kill_9();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let count = resumed.len();
     let seen = std::cell::Cell::new(0);
     let (_, again) = events(&home, "/v1/events", Some(&first.id), |_| {
@@ -104,7 +105,7 @@ fn event_stream_resumes_after_any_event_also_after_restart() {
 #[test]
 fn job_stream_resumes_and_reconnecting_client_learns_its_end() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     assert_eq!(submit(&home, "sleep 0.5"), "j2");
     let path = "/v1/jobs/j2/events";
     let (_, all) = events(&home, path, None, |_| false);
@@ -125,7 +126,7 @@ fn job_stream_resumes_and_reconnecting_client_learns_its_end() {
 #[test]
 fn unknown_event_id_is_reported_and_never_ignored() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     // Events before the first entry cannot have been seen, so some may be missing.
     let (_, found) = events(&home, "/v1/events", Some("0.1"), |_| true);
     assert_eq!((found[0].kind.as_str(), &found[0].data["missed"]), ("lagged", &Value::Null));
@@ -140,7 +141,7 @@ fn unknown_event_id_is_reported_and_never_ignored() {
 #[test]
 fn job_stream_ends_although_its_slow_reader_has_missed_the_end() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let post = |job: Value| {
         home.post::<JobCreated>("/v1/jobs", "application/json", job.to_string(), None).unwrap().job
     };
@@ -154,8 +155,8 @@ fn job_stream_ends_although_its_slow_reader_has_missed_the_end() {
         // The reader stalls at the first status, until the events of a later job have displaced those of its own.
         if event.kind == "job" && event.data["ended"] == false {
             std::fs::write(home.path("go"), "").unwrap();
-            assert_eq!(home.grey(&["job", "wait", &job]).status, 0);
-            assert_eq!(home.grey(&["job", "wait", &post(serde_json::json!({ "tasks": array }))]).status, 0);
+            home.ok(&["job", "wait", &job]);
+            home.ok(&["job", "wait", &post(serde_json::json!({ "tasks": array }))]);
         }
         false
     });

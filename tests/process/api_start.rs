@@ -4,6 +4,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use grey_api::{Capacity, Client, ClusterStatus, ErrorCode, Trust};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, free_port, runtime, wait_until};
 
 /// A server that ends with the test.

@@ -5,6 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use grey_api::{EndedTasks, ErrorCode, JobCreated, JobList, JobStatus, StreamedJob, TaskResult};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, NDJSON, code};
 use serde_json::{Value, json};
 
@@ -23,7 +24,7 @@ fn wait(home: &Home, job: &str) -> JobStatus {
 #[test]
 fn small_content_leaves_out_files_whose_paths_have_the_same_text() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let script =
         r#"cd "$GREY_OUT"; for name in 'm\344' 'm\366' 'n\344'; do echo x > "$(printf $name)"; done"#;
     let created = submit(&home, &json!({ "tasks": [{ "command": ["sh", "-c", script], "outputs": ["*"] }] }));
@@ -36,7 +37,7 @@ fn small_content_leaves_out_files_whose_paths_have_the_same_text() {
 #[test]
 fn one_request_waits_for_many_tasks_and_has_small_output() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let many = submit(&home, &json!({ "tasks": [{ "executor": "noop", "count": 2_500 }] }));
     assert!(wait(&home, &many.job).ended);
     let script = "echo out; echo err >&2; echo kept > \"$GREY_OUT/f\"; exit 3";
@@ -69,7 +70,7 @@ fn one_request_waits_for_many_tasks_and_has_small_output() {
             let request = json!({ "tasks": ["t2503"] }).to_string();
             home.post::<EndedTasks>("/v1/tasks/ended?wait_ms=60000", JSON, request, None).unwrap()
         });
-        assert_eq!(home.grey(&["task", "cancel", "t2503"]).status, 0);
+        home.ok(&["task", "cancel", "t2503"]);
         waiting.join().unwrap()
     });
     assert_eq!((waits.ended[0].state.as_str(), waits.others), ("cancelled", 0));
@@ -88,7 +89,7 @@ fn one_request_waits_for_many_tasks_and_has_small_output() {
 #[test]
 fn jobs_are_found_by_name_label_and_state() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     for (name, team, program) in [("a", "red", "true"), ("b", "red", "false"), ("a", "blue", "true")] {
         let task = json!({ "command": [program] });
         let job = json!({ "name": name, "labels": { "team": team, "x": "1=2" }, "tasks": [task] });
@@ -123,7 +124,7 @@ fn output_file_of_any_size_is_input_of_later_job() {
     // Up to 4,096 bytes, a file lies in the report of its attempt and is no blob.
     for (number, size) in [(1, 0), (3, 1), (5, 4_096), (7, 4_097)] {
         let script = format!("head -c {size} /dev/zero > \"$GREY_OUT/f\"");
-        assert_eq!(home.grey(&["run", "--out", "f", "--", "sh", "-c", &script]).status, 0);
+        home.ok(&["run", "--out", "f", "--", "sh", "-c", &script]);
         let result: TaskResult = home.get(&format!("/v1/tasks/t{number}/result")).unwrap();
         let file = &result.files[0];
         let input = json!({ "path": "in", "digest": file.digest, "size_bytes": file.size_bytes });
@@ -200,7 +201,7 @@ fn tenant_can_use_its_own_output_and_no_other() {
 #[test]
 fn array_in_place_of_object_is_refused() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     for (path, body) in [
         ("/v1/tasks", r#"[["n","process",["true"]]]"#),
         ("/v1/tasks", r#"{"command":["true"],"retries":[3,4]}"#),
@@ -237,7 +238,7 @@ fn dripped(home: &Home, key: &str, lines: &[&str]) -> Vec<StreamedJob> {
 #[test]
 fn slow_line_of_stream_becomes_job_at_once_and_repetition_creates_none() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let lines = [r#"{"executor":"noop"}"#, r#"{"executor":"noop","count":3}"#, r#"{"executor":"noop"}"#];
     let begun = Instant::now();
     let jobs = dripped(&home, "drip", &lines);
@@ -257,7 +258,7 @@ fn slow_line_of_stream_becomes_job_at_once_and_repetition_creates_none() {
 #[test]
 fn suspended_tenant_gets_the_answer_to_an_accepted_submission_again() {
     let home = Home::new();
-    assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
+    home.ok(&["tenant", "create", "red"]);
     let job = json!({ "tenant": "red", "tasks": [{ "command": ["true"] }] }).to_string();
     let post = |key| home.post::<JobCreated>("/v1/jobs", JSON, job.clone(), key);
     let accepted = post(Some("a")).unwrap();
@@ -267,7 +268,7 @@ fn suspended_tenant_gets_the_answer_to_an_accepted_submission_again() {
         submit.stdin(std::fs::File::open(home.path("lines")).unwrap()).output().unwrap().status.success()
     };
     assert!(stream("c"));
-    assert_eq!(home.grey(&["tenant", "suspend", "red"]).status, 0);
+    home.ok(&["tenant", "suspend", "red"]);
     assert!(stream("c") && !stream("d"));
     let repeated = post(Some("a")).unwrap();
     assert!(repeated.duplicate && repeated.job == accepted.job);
@@ -279,7 +280,7 @@ fn suspended_tenant_gets_the_answer_to_an_accepted_submission_again() {
 #[test]
 fn rerun_takes_each_named_task_once() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let task = json!({ "executor": "noop", "count": 2_500, "env": { "A": "a".repeat(2_000) } });
     let job = submit(&home, &json!({ "tasks": [task] })).job;
     assert_eq!(wait(&home, &job).counts.completed, 2_500);
@@ -300,7 +301,7 @@ fn rerun_takes_each_named_task_once() {
 #[test]
 fn cancel_of_several_jobs_goes_on_after_an_unknown_one() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     submit(&home, &json!({ "tasks": [{ "command": ["sleep", "600"], "count": 3 }] }));
     let cancelled = home.grey(&["job", "cancel", "j1", "j9", "j2"]);
     assert_eq!(cancelled.text, "j1: 0 cancelled, 1 had ended before\nj2: 3 cancelled, 0 had ended before\n");

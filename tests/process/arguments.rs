@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, finish};
 use serde_json::{Value, json};
 

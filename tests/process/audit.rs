@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, wait_until};
 use serde_json::Value;
 
@@ -61,7 +62,7 @@ fn changes_and_refusals_are_recorded_with_actor_and_origin() {
 fn refusals_just_before_a_shutdown_are_recorded() {
     let site = Site::new();
     assert_eq!(site.as_bearer("wrong", &["job", "list"]).status, 3);
-    assert_eq!(site.home.grey(&["down"]).status, 0);
+    site.home.ok(&["down"]);
     let refused = records(&site.home, &["--outcome", "refused"]);
     assert_eq!(refused.iter().map(|record| &record["change"]).collect::<Vec<_>>(), ["unauthorized"]);
 }
@@ -70,7 +71,7 @@ fn refusals_just_before_a_shutdown_are_recorded() {
 fn export_verifies_offline_until_it_is_changed() {
     let home = Home::new();
     for name in ["a", "b", "c"] {
-        assert_eq!(home.grey(&["tenant", "create", name]).status, 0);
+        home.ok(&["tenant", "create", name]);
         assert_eq!(home.grey(&["run", "--", "true"]).status, 0, "reports lie between the records");
     }
     let file = home.path("audit.jsonl").display().to_string();
@@ -84,7 +85,7 @@ fn export_verifies_offline_until_it_is_changed() {
     let mistaken = home.grey(&["verify", "--root", &root, &file]);
     assert!(mistaken.status == 1 && mistaken.text.contains("`grey audit verify`"), "{}", mistaken.text);
     // A later export continues the file, also after a restart.
-    assert_eq!(home.grey(&["tenant", "suspend", "a"]).status, 0);
+    home.ok(&["tenant", "suspend", "a"]);
     let text = std::fs::read_to_string(&file).unwrap();
     let last: Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
     let next = (last["record"]["number"].as_u64().unwrap() + 1).to_string();
@@ -101,7 +102,7 @@ fn export_verifies_offline_until_it_is_changed() {
         assert!(refused.text.is_empty() && refused.errors.contains("was restored"), "{}", refused.errors);
     }
     std::fs::write(&file, format!("{text}{}", rest.text)).unwrap();
-    assert_eq!(home.grey(&["audit", "verify", &file]).status, 0);
+    home.ok(&["audit", "verify", &file]);
     for (changed, reason) in [
         (text.replace("tenant a", "tenant z"), "not in the cluster's log"),
         (text.lines().filter(|line| !line.contains("tenant b")).collect::<Vec<_>>().join("\n"), "missing"),
@@ -184,11 +185,11 @@ fn expired_audit_records_are_removed() {
         .unwrap();
     // Before that, a command would start a background process with the usual retention.
     wait_until("the node listens", || home.data().join("grey.sock").exists());
-    assert_eq!(home.grey(&["tenant", "create", "a"]).status, 0);
+    home.ok(&["tenant", "create", "a"]);
     assert!(!records(&home, &["--action", "tenant"]).is_empty());
     wait_until("the records expire", || records(&home, &["--action", "tenant"]).is_empty());
     // Later records continue their numbers.
-    assert_eq!(home.grey(&["tenant", "create", "b"]).status, 0);
+    home.ok(&["tenant", "create", "b"]);
     assert!(records(&home, &[])[0]["number"].as_u64().unwrap() > 1);
     grey_testkit::kill(i32::try_from(node.id()).unwrap(), "INT");
     assert!(node.wait().unwrap().success());
@@ -197,7 +198,7 @@ fn expired_audit_records_are_removed() {
 #[test]
 fn exports_to_standard_output_append_to_its_file() {
     let home = Home::new();
-    assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
+    home.ok(&["tenant", "create", "red"]);
     std::fs::write(home.path("all"), "earlier\n").unwrap();
     for arguments in
         [["audit", "export", "--out", "/dev/stdout"], ["tenant", "usage", "--proofs", "/dev/stdout"]]

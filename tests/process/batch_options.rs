@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use grey_testkit::shell::bash;
 
 fn output(script: &str) -> String {

@@ -4,15 +4,15 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
 use grey_api::ClusterStatus;
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, finish, kill};
 
 #[test]
 fn bench_measures_named_cluster_and_reports_its_address() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let address = format!("unix:{}", home.data().join("grey.sock").display());
-    let status =
-        || -> ClusterStatus { serde_json::from_value(home.json(&["cluster", "status", "--json"])).unwrap() };
+    let status = || -> ClusterStatus { serde_json::from_value(home.json(&["cluster", "status"])).unwrap() };
     let before = status().tasks_submitted;
     let ran = home.grey(&[
         "bench",
@@ -63,20 +63,20 @@ fn stopped_bench_leaves_no_directory_and_no_jobs() {
     assert_eq!(std::fs::read_dir(home.path("own")).unwrap().count(), 0);
 
     // This task takes the only place of the tenant.
-    assert_eq!(home.grey(&["tenant", "quota", "default", "--max-concurrent", "1"]).status, 0);
+    home.ok(&["tenant", "quota", "default", "--max-concurrent", "1"]);
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     let address = format!("unix:{}", home.data().join("grey.sock").display());
     stop_at(&home, &["--addr", &address], "j2 waits: ", ("TERM", 143));
-    assert_eq!(home.json(&["job", "status", "j2", "--json"])["state"], "cancelled");
+    assert_eq!(home.json(&["job", "status", "j2"])["state"], "cancelled");
 }
 
 #[test]
 fn bench_fails_if_its_tasks_are_cancelled() {
     let home = Home::new();
-    assert_eq!(home.grey(&["tenant", "quota", "default", "--max-concurrent", "1"]).status, 0);
+    home.ok(&["tenant", "quota", "default", "--max-concurrent", "1"]);
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     let address = format!("unix:{}", home.data().join("grey.sock").display());
     let mut bench = home.command(&["bench", "--addr", &address, "--only", "processes", "--processes", "1"]);
     let bench = bench.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

@@ -2,29 +2,24 @@
 
 use std::fs;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, wait_until};
 use serde_json::{Value, json};
 
-fn ok(home: &Home, arguments: &[&str]) -> String {
-    let ran = home.grey(arguments);
-    assert_eq!(ran.status, 0, "{arguments:?}: {}{}", ran.text, ran.errors);
-    ran.text
-}
-
 fn submit(home: &Home, task: &Value, flags: &[&str]) {
     fs::write(home.path("job.json"), json!({ "version": 1, "task": [task] }).to_string()).unwrap();
-    ok(home, &[&["submit", "job.json"], flags].concat());
+    home.ok(&[&["submit", "job.json"], flags].concat());
 }
 
 fn usage(home: &Home) -> Value {
-    home.json(&["tenant", "usage", "--json"])["rows"][0].clone()
+    home.json(&["tenant", "usage"])["rows"][0].clone()
 }
 
 /// Writes the bill, and returns the row that the cluster reports and the row that `grey verify` computes.
 fn billed(home: &Home) -> (Value, Value) {
-    fs::write(home.path("root.json"), ok(home, &["cluster", "root"])).unwrap();
-    let report = home.json(&["tenant", "usage", "--bill", "bill.jsonl", "--json"]);
-    let verified = home.json(&["verify", "--root", "root.json", "bill.jsonl", "--json"]);
+    fs::write(home.path("root.json"), home.ok(&["cluster", "root"])).unwrap();
+    let report = home.json(&["tenant", "usage", "--bill", "bill.jsonl"]);
+    let verified = home.json(&["verify", "--root", "root.json", "bill.jsonl"]);
     let prices = report.get("prices").cloned().unwrap_or(json!([]));
     assert_eq!((&verified["holds"], &verified["prices"]), (&json!(true), &prices));
     let mut reported = report["rows"][0].clone();
@@ -35,11 +30,11 @@ fn billed(home: &Home) -> (Value, Value) {
 #[test]
 fn cancelled_attempt_is_billed_with_its_signed_usage() {
     let home = Home::new();
-    ok(&home, &["cluster", "prices", "currency=EUR", "cpu_hour=3600"]);
+    home.ok(&["cluster", "prices", "currency=EUR", "cpu_hour=3600"]);
     let script = "i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done; echo result 42; sleep 600";
     submit(&home, &json!({ "command": ["sh", "-c", script] }), &[]);
     wait_until("it has the result", || home.grey(&["task", "logs", "t1"]).text.contains("result 42"));
-    ok(&home, &["job", "cancel", "j1"]);
+    home.ok(&["job", "cancel", "j1"]);
     wait_until("its worker reports the end", || usage(&home)["cancelled"] == 1);
 
     let (reported, verified) = billed(&home);
@@ -47,7 +42,7 @@ fn cancelled_attempt_is_billed_with_its_signed_usage() {
     let cpu_ms = reported["cpu_ms"].as_u64().unwrap();
     assert!(cpu_ms > 20, "{reported}");
     assert_eq!(reported["cost_micros"].as_u64().unwrap() / 1_000, cpu_ms, "1 EUR a second");
-    let text = ok(&home, &["verify", "--root", "root.json", "bill.jsonl"]);
+    let text = home.ok(&["verify", "--root", "root.json", "bill.jsonl"]);
     assert!(text.contains("COST EUR") && text.contains("cpu_hour=3600"), "{text}");
     let proofs = home.grey(&["tenant", "usage", "--proofs", "proofs.jsonl"]);
     assert!(proofs.errors.contains("0 proof(s)") && proofs.errors.contains("--bill"), "{}", proofs.errors);
@@ -58,7 +53,7 @@ fn new_prices_leave_the_cost_of_past_usage_and_are_audited() {
     let home = Home::new();
     assert!(home.grey(&["cluster", "prices", "cpu_hour=1"]).errors.contains("need a currency"));
     assert!(home.grey(&["cluster", "prices", "cpus=1"]).errors.contains("reserved_cpu_hour"));
-    ok(&home, &["cluster", "prices", "currency=EUR", "reserved_cpu_hour=3600"]);
+    home.ok(&["cluster", "prices", "currency=EUR", "reserved_cpu_hour=3600"]);
     submit(&home, &json!({ "command": ["sleep", "0.3"], "cpu": "500m" }), &["--wait"]);
     let before = usage(&home);
     let cost = before["cost_micros"].as_u64().unwrap();
@@ -66,14 +61,14 @@ fn new_prices_leave_the_cost_of_past_usage_and_are_audited() {
 
     let past = home.grey(&["cluster", "prices", "--from", "2020-01-01", "reserved_cpu_hour=1"]);
     assert!(past.status != 0 && past.errors.contains("in the past"), "{}", past.errors);
-    ok(&home, &["cluster", "prices", "reserved_cpu_hour=0", "cpu_hour=0.5"]);
-    let listed = ok(&home, &["cluster", "prices", "--from", "2999-01-01", "gpu_hour=2"]);
+    home.ok(&["cluster", "prices", "reserved_cpu_hour=0", "cpu_hour=0.5"]);
+    let listed = home.ok(&["cluster", "prices", "--from", "2999-01-01", "gpu_hour=2"]);
     assert!(listed.lines().last().unwrap().ends_with("cpu_hour=0.5 gpu_hour=2"), "{listed}");
     assert_eq!(usage(&home), before);
-    let audit = ok(&home, &["audit", "list", "--json"]);
+    let audit = home.ok(&["audit", "list", "--json"]);
     assert!(audit.contains("cluster.prices") && audit.contains("reserved_cpu_hour 3600.000000"), "{audit}");
 
-    ok(&home, &["cluster", "prices", "currency=USD"]);
+    home.ok(&["cluster", "prices", "currency=USD"]);
     let mixed = home.grey(&["tenant", "usage"]);
     assert!(mixed.errors.contains("currency changes") && !mixed.text.contains("COST"), "{}", mixed.text);
 }
@@ -83,11 +78,11 @@ fn devices_and_stored_content_have_prices() {
     let home = Home::new();
     let started = home.command(&["cluster", "status"]).env("GREY_WORKER_DEVICES", "gpu=2").output().unwrap();
     assert!(started.status.success());
-    ok(&home, &["cluster", "prices", "currency=EUR", "gpu_hour=3600", "storage_gib_month=1000000"]);
+    home.ok(&["cluster", "prices", "currency=EUR", "gpu_hour=3600", "storage_gib_month=1000000"]);
     let script = "head -c 20000000 /dev/zero; sleep 0.3";
     submit(&home, &json!({ "command": ["sh", "-c", script], "devices": { "gpu": 2 } }), &["--wait"]);
     // A change of the prices ends a measurement.
-    ok(&home, &["cluster", "prices", "cpu_hour=0.000001"]);
+    home.ok(&["cluster", "prices", "cpu_hour=0.000001"]);
     wait_until("the report has the measurement", || usage(&home)["stored_mib_s"].as_u64() > Some(0));
     let (reported, verified) = billed(&home);
     assert_eq!(reported, verified);
@@ -96,7 +91,7 @@ fn devices_and_stored_content_have_prices() {
         gpu_ms >= 600 && reported["cost_micros"].as_u64().unwrap() > gpu_ms * 1_000 + 1_000,
         "{reported}"
     );
-    let csv = ok(&home, &["tenant", "usage", "--csv"]);
+    let csv = home.ok(&["tenant", "usage", "--csv"]);
     assert!(csv.lines().next().unwrap().ends_with("cost,currency,stored_mib_s,device_ms.gpu"), "{csv}");
 }
 
@@ -106,7 +101,7 @@ fn bill_has_each_certificate_once_and_refuses_changes() {
     submit(&home, &json!({ "executor": "noop", "count": 2_500 }), &["--wait"]);
     let (reported, verified) = billed(&home);
     assert_eq!((&reported, &verified["completed"]), (&verified, &json!(2_500)));
-    ok(&home, &["tenant", "usage", "--proofs", "proofs.jsonl"]);
+    home.ok(&["tenant", "usage", "--proofs", "proofs.jsonl"]);
     let [bill, proofs] =
         ["bill.jsonl", "proofs.jsonl"].map(|name| fs::read_to_string(home.path(name)).unwrap());
     assert!(bill.len() > 4 << 20, "it has several pages");

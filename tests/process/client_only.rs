@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, kill, missing, target_directory};
 use serde_json::Value;
 

@@ -1,5 +1,6 @@
 //! Contexts: named clusters of a user.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, free_port};
 
 /// An address of this machine without a listener.

@@ -1,6 +1,7 @@
 //! Deletion of content on request, and quotas of stored content.
 
 use grey_api::{JobStatus, RetentionTimes, TenantStatus};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, kill, wait_until};
 
 const SECRET: &str = "correct-horse-battery";
@@ -32,9 +33,9 @@ fn deleted_content_is_refused_at_once_and_removed_from_disk_and_proofs_stay() {
     }
     let printed = SECRET.to_uppercase();
     assert!(history_has(&home, &printed) && blobs(&home) == 2);
-    assert_eq!(home.grey(&["task", "proof", "t1", "--out", "before.json"]).status, 0);
+    home.ok(&["task", "proof", "t1", "--out", "before.json"]);
     // When: the content of the first job is deleted.
-    let deleted = home.json(&["job", "delete", "j1", "--json"]);
+    let deleted = home.json(&["job", "delete", "j1"]);
     let stored = 13_893 + 18_893;
     assert_eq!((deleted["job"].as_str(), deleted["deleted_bytes"].as_u64()), (Some("j1"), Some(stored)));
     // Then: no request gets it, and other jobs keep theirs.
@@ -54,12 +55,12 @@ fn deleted_content_is_refused_at_once_and_removed_from_disk_and_proofs_stay() {
     home.kill_9();
     assert_eq!(home.grey(&["task", "logs", "t2"]).text, "harmless\n");
     assert!(!history_has(&home, &printed), "the log has brought it back");
-    assert_eq!(home.grey(&["task", "proof", "t1", "--out", "after.json"]).status, 0);
+    home.ok(&["task", "proof", "t1", "--out", "after.json"]);
     for proof in ["before.json", "after.json"] {
         let verified = home.grey(&["verify", proof]);
         assert_eq!(verified.status, 0, "{proof}: {}", verified.errors);
     }
-    assert_eq!(home.json(&["job", "delete", "j1", "--json"])["deleted_bytes"], 0, "it is deleted already");
+    assert_eq!(home.json(&["job", "delete", "j1"])["deleted_bytes"], 0, "it is deleted already");
     assert_eq!(home.grey(&["job", "delete", "j7"]).status, 1);
     let table = home.grey(&["job", "result", "j1", "--csv"]);
     assert!(table.status == 1 && table.errors.contains("is deleted"), "{}", table.errors);
@@ -70,20 +71,20 @@ fn deleted_content_is_refused_at_once_and_removed_from_disk_and_proofs_stay() {
 fn tenant_waits_for_storage_until_content_is_deleted() {
     let home = Home::new();
     let create = ["tenant", "create", "red", "--max-storage", "300KiB", "--output-limit", "200KiB"];
-    assert_eq!(home.grey(&create).status, 0);
+    home.ok(&create);
     let file = |name: &str, input: &str| {
         let task = format!("version = 1\n[[task]]\ncommand = ['head', '-c', '150000', '/dev/zero']\n{input}");
         std::fs::write(home.path(name), task).unwrap();
     };
     file("large.toml", "");
     let large = ["submit", "-t", "red", "large.toml"];
-    assert_eq!(home.grey(&large).status, 0);
+    home.ok(&large);
     wait_until("j1 has ended", || home.get::<JobStatus>("/v1/jobs/j1").unwrap().ended);
     let stored = || home.get::<TenantStatus>("/v1/tenants/red").unwrap().stored.unwrap();
     assert_eq!(stored().logs_bytes, 150_000);
     // The next task may write 200 KiB, and only 153.5 KiB are left.
-    assert_eq!(home.grey(&large).status, 0);
-    let explained = home.json(&["task", "explain", "t2", "--json"]);
+    home.ok(&large);
+    let explained = home.json(&["task", "explain", "t2"]);
     let used = "tenant red uses 150 kB of at most 300 KiB of storage, and the task reserves its output \
                 limit of 200 KiB; ";
     let remedy = "retention makes room later, and `grey job delete` of finished jobs makes room now";
@@ -94,22 +95,22 @@ fn tenant_waits_for_storage_until_content_is_deleted() {
     file("input.toml", "inputs = ['input']\n");
     let refused = home.grey(&["submit", "-t", "red", "input.toml"]);
     assert!(refused.status == 3 && refused.errors.contains("max_storage_bytes"), "{}", refused.errors);
-    assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
+    home.ok(&["job", "delete", "j1"]);
     wait_until("j2 has ended", || home.get::<JobStatus>("/v1/jobs/j2").unwrap().ended);
     assert_eq!(stored().logs_bytes, 150_000, "the content of j2");
     // A job whose own output leaves no room for its last task waits for an operator.
-    assert_eq!(home.grey(&["job", "delete", "j2"]).status, 0);
+    home.ok(&["job", "delete", "j2"]);
     let last = "[[task]]\ncommand = ['true']\nafter = ['first']\n";
     file("stages.toml", &format!("name = 'first'\n{last}"));
-    assert_eq!(home.grey(&["submit", "-t", "red", "stages.toml"]).status, 0);
+    home.ok(&["submit", "-t", "red", "stages.toml"]);
     wait_until("the last task names the remedy", || {
-        let explained = home.json(&["task", "explain", "t4", "--json"]);
+        let explained = home.json(&["task", "explain", "t4"]);
         explained["reason"]
             .as_str()
             .unwrap()
             .contains("raise the limit with `grey tenant quota red --max-storage")
     });
-    assert_eq!(home.grey(&["tenant", "quota", "red", "--max-storage", "1MiB"]).status, 0);
+    home.ok(&["tenant", "quota", "red", "--max-storage", "1MiB"]);
     wait_until("j3 has ended", || home.get::<JobStatus>("/v1/jobs/j3").unwrap().ended);
     kill(home.process_id(), "INT");
 }
@@ -117,7 +118,7 @@ fn tenant_waits_for_storage_until_content_is_deleted() {
 #[test]
 fn retention_times_are_cluster_state() {
     let home = Home::new();
-    assert_eq!(home.grey(&["cluster", "status"]).status, 0);
+    home.ok(&["cluster", "status"]);
     let times = || home.get::<RetentionTimes>("/v1/cluster/retention").unwrap();
     let day_ms = 86_400_000;
     assert_eq!((times().logs_ms, times().audit_ms), (Some(30 * day_ms), Some(400 * day_ms)));
@@ -162,12 +163,12 @@ fn results_and_reports_have_the_rest_after_large_logs_and_files_have_expired() {
         home.grey(&["task", "logs", "t1", "--stderr"]).errors.contains("kept for 1s")
     });
     let read = |name| std::fs::read_to_string(home.path(name)).unwrap();
-    assert_eq!(home.grey(&["job", "result", "j1", "--junit", "report.xml"]).status, 0);
+    home.ok(&["job", "result", "j1", "--junit", "report.xml"]);
     assert!(read("report.xml").contains("kept for 1s"), "{}", read("report.xml"));
     let fetched = home.grey(&["job", "result", "j1", "--results", "saved"]);
     assert!(fetched.status == 1 && fetched.errors.contains("kept for 1s"), "{fetched:?}");
     assert_eq!(read("saved/t1/out/file"), "kept\n");
-    assert_eq!(home.grey(&["verify", "saved/t1/proof.json"]).status, 0);
+    home.ok(&["verify", "saved/t1/proof.json"]);
 }
 
 #[test]
@@ -189,12 +190,12 @@ fn small_logs_and_files_stay_usable_after_large_ones_have_expired() {
         command = ["true"]
         inputs = [{ from = "large", to = "in" }]"#;
     std::fs::write(home.path("job.toml"), job).unwrap();
-    assert_eq!(home.grey(&["submit", "--wait", "job.toml"]).status, 0);
+    home.ok(&["submit", "--wait", "job.toml"]);
     wait_until("the large output has expired", || {
         home.grey(&["cluster", "retention", "--now", "--logs", "1s", "--results", "1s"]);
         home.grey(&["task", "logs", "t1"]).status == 1
     });
-    let scanned = || home.json(&["cluster", "status", "--json"])["retention"]["looked_at_ms"].as_u64();
+    let scanned = || home.json(&["cluster", "status"])["retention"]["looked_at_ms"].as_u64();
     for _ in 0..3 {
         let before = scanned();
         wait_until("the collector has scanned", || scanned() != before);
@@ -219,11 +220,11 @@ fn results_of_a_cancelled_task_whose_output_is_gone_end_with_an_error() {
     let home = Home::new();
     let job = "version = 1\n[[task]]\ncommand = ['sh', '-c', 'echo begun; sleep 600']\n";
     std::fs::write(home.path("job.toml"), job).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     wait_until("the task has written", || home.grey(&["task", "logs", "t1"]).text == "begun\n");
-    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    home.ok(&["job", "cancel", "j1"]);
     home.grey(&["job", "wait", "j1"]);
-    assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
+    home.ok(&["job", "delete", "j1"]);
     let fetched = home.grey(&["job", "result", "j1", "--results", "results"]);
     assert!(fetched.status == 1 && fetched.errors.contains("is deleted"), "{fetched:?}");
 }
@@ -236,9 +237,9 @@ fn deletion_removes_a_small_file_that_a_later_task_took() {
         { "name": "b", "command": ["true"], "inputs": [{ "from": "a", "to": "in" }] },
     ]});
     std::fs::write(home.path("job.json"), job.to_string()).unwrap();
-    assert_eq!(home.grey(&["submit", "job.json", "--wait"]).status, 0);
+    home.ok(&["submit", "job.json", "--wait"]);
     assert_eq!(blobs(&home), 1);
-    assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
+    home.ok(&["job", "delete", "j1"]);
     wait_until("the file is removed", || blobs(&home) == 0);
 }
 
@@ -246,17 +247,17 @@ fn deletion_removes_a_small_file_that_a_later_task_took() {
 fn deletion_keeps_an_upload_with_the_content_of_a_small_output() {
     let home = Home::new();
     let script = "echo no | tee $GREY_OUT/x; seq 3000 >&2";
-    assert_eq!(home.grey(&["run", "--out", "x", "--", "sh", "-c", script]).status, 0);
+    home.ok(&["run", "--out", "x", "--", "sh", "-c", script]);
     let _: grey_api::BlobCreated = home.post("/v1/blobs", "application/octet-stream", "no\n", None).unwrap();
-    assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
-    let kept_bytes = || home.json(&["cluster", "status", "--json"])["retention"]["blob_bytes"].as_u64();
+    home.ok(&["job", "delete", "j1"]);
+    let kept_bytes = || home.json(&["cluster", "status"])["retention"]["blob_bytes"].as_u64();
     wait_until("a scan has removed only the large log", || kept_bytes() == Some(3));
 }
 
 #[test]
 fn files_of_items_are_charged_once_until_their_last_job_is_deleted() {
     let home = Home::new();
-    assert_eq!(home.grey(&["tenant", "create", "red", "--max-storage", "3MiB"]).status, 0);
+    home.ok(&["tenant", "create", "red", "--max-storage", "3MiB"]);
     std::fs::create_dir(home.path("photos")).unwrap();
     for (name, byte) in [("a", 1), ("b", 2), ("equal", 2)] {
         std::fs::write(home.path("photos").join(name), vec![byte; 1 << 20]).unwrap();
@@ -268,8 +269,8 @@ fn files_of_items_are_charged_once_until_their_last_job_is_deleted() {
     let submit = || home.grey(&["submit", "job.json", "--tenant", "red", "--wait"]);
     let ran = submit();
     assert_eq!(ran.status, 0, "{}", ran.errors);
-    assert_eq!(home.grey(&["job", "rerun", "j1", "--all"]).status, 0);
-    assert_eq!(home.grey(&["job", "wait", "j2"]).status, 0);
+    home.ok(&["job", "rerun", "j1", "--all"]);
+    home.ok(&["job", "wait", "j2"]);
     assert!(
         home.grey(&["tenant", "list"])
             .text
@@ -279,10 +280,10 @@ fn files_of_items_are_charged_once_until_their_last_job_is_deleted() {
     for (name, byte) in [("a", 3), ("b", 4)] {
         std::fs::write(home.path("photos").join(name), vec![byte; 1 << 19]).unwrap();
     }
-    let deleted_bytes = home.json(&["job", "delete", "j1", "--json"])["deleted_bytes"].as_u64().unwrap();
+    let deleted_bytes = home.json(&["job", "delete", "j1"])["deleted_bytes"].as_u64().unwrap();
     assert!((2 << 20..(2 << 20) + 1_000).contains(&deleted_bytes), "{deleted_bytes}");
     let refused = submit();
     assert!(refused.status != 0 && refused.errors.contains("storage"), "{}", refused.errors);
-    assert_eq!(home.grey(&["job", "delete", "j2"]).status, 0);
+    home.ok(&["job", "delete", "j2"]);
     assert_eq!(submit().status, 0);
 }

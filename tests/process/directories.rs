@@ -5,6 +5,7 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 
 use grey_api::TaskResult;
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, wait_until};
 
 /// More than a list has.
@@ -46,7 +47,7 @@ fn project_is_the_working_directory_and_results_are_its_new_and_changed_files() 
 
     let again = run(&home, &["--project", "p", "--in", "r/log"], "cat log; echo >metrics.json");
     assert!(again.text == "2" && again.errors.contains("`grey task result t2 --results DIR`"), "{again:?}");
-    assert_eq!(home.grey(&["task", "result", "t2", "--results", "later"]).status, 0);
+    home.ok(&["task", "result", "t2", "--results", "later"]);
     assert_eq!(files_below(&home.path("later")), "metrics.json ");
     assert!(!run(&home, &["--project", "p"], "true").errors.contains("grey: sent"));
 }
@@ -120,11 +121,11 @@ fn content_of_directories_outlasts_sweeps_and_goes_with_its_job() {
     };
     // The removal of this job's output shows that a sweep has passed.
     assert!(holders("4999") > 0);
-    assert_eq!(home.grey(&["job", "delete", "j2"]).status, 0);
+    home.ok(&["job", "delete", "j2"]);
     wait_until("a sweep has passed", || holders("4999") == 0);
-    assert_eq!(home.grey(&["task", "result", "t1", "--results", "later"]).status, 0);
+    home.ok(&["task", "result", "t1", "--results", "later"]);
     assert_eq!(files_below(&home.path("later")), files_below(&home.path("r")));
-    assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
+    home.ok(&["job", "delete", "j1"]);
     wait_until("the packs are gone", || !packs().unwrap().success());
 }
 

@@ -3,12 +3,13 @@
 use std::process::{Command, Stdio};
 
 use grey_api::{JobCreated, JobStatus, TaskList};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, NDJSON, Ran, batch, finish, processes_with, require, wait_until};
 
 #[test]
 fn killed_node_resumes_and_every_acknowledged_task_ends_once() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let created: JobCreated = home.post("/v1/tasks", NDJSON, batch(200, "echo $GREY_TASK"), None).unwrap();
     assert_eq!((created.job.as_str(), created.first_task.as_str(), created.tasks), ("j2", "t2", 200));
     // When: the process is killed again and again while the batch runs.
@@ -24,7 +25,7 @@ fn killed_node_resumes_and_every_acknowledged_task_ends_once() {
         assert_eq!((ran.status, ran.text.as_str()), (0, "again\n"), "round {round}: {}", ran.errors);
     }
     // Then: everything acknowledged completes, each task with one accepted result, and ids continue.
-    assert_eq!(home.grey(&["job", "wait", "j2"]).status, 0);
+    home.ok(&["job", "wait", "j2"]);
     let job: JobStatus = home.get("/v1/jobs/j2").unwrap();
     assert_eq!((job.counts.completed, job.tasks, job.ended), (200, 200, true));
     let tasks: TaskList = home.get("/v1/jobs/j2/tasks?limit=1000").unwrap();
@@ -36,8 +37,8 @@ fn killed_node_resumes_and_every_acknowledged_task_ends_once() {
     }
     let proof = home.path("p.json");
     let last = &tasks.tasks[199];
-    assert_eq!(home.grey(&["task", "proof", &last.id, "--out", proof.to_str().unwrap()]).status, 0);
-    assert_eq!(home.grey(&["verify", proof.to_str().unwrap()]).status, 0);
+    home.ok(&["task", "proof", &last.id, "--out", proof.to_str().unwrap()]);
+    home.ok(&["verify", proof.to_str().unwrap()]);
     let job: JobCreated = home.post("/v1/tasks", NDJSON, batch(1, "true"), None).unwrap();
     assert_eq!(job.job, "j6");
 }
@@ -63,7 +64,7 @@ fn tasks_of_killed_node_end_with_it_and_are_retried() {
     home.kill_9();
     wait_until("its processes are gone", || processes_with(&format!("sleep\0{marker}")).is_empty());
     assert!(child.try_wait().unwrap().is_none(), "the one who waits does not give up");
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let ran = finish(child);
     assert_eq!((ran.status, ran.text.as_str()), (0, "second\n"), "{}", ran.errors);
 }
@@ -74,7 +75,7 @@ fn followed_log_ends_without_an_error_after_the_last_attempt_was_lost() {
     let job = "version = 1\n[[task]]\ncommand = ['sh', '-c', 'echo one; sleep 600']\n\
                retries = { infrastructure = 0 }\n";
     std::fs::write(home.path("job.toml"), job).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     wait_until("the task runs", || home.grey(&["task", "logs", "t1"]).text == "one\n");
     home.kill_9();
     assert_eq!(home.grey(&["job", "wait", "j1"]).status, 1);
@@ -89,7 +90,7 @@ fn followed_log_ends_without_an_error_after_the_last_attempt_was_lost() {
 fn node_stops_while_a_client_does_not_read_its_download() {
     use std::io::{Read, Write};
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "head", "-c", "8000000", "/dev/zero"]).status, 0);
+    home.ok(&["run", "--", "head", "-c", "8000000", "/dev/zero"]);
     let mut socket = std::os::unix::net::UnixStream::connect(home.data().join("grey.sock")).unwrap();
     socket.write_all(b"GET /v1/tasks/t1/logs HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
     socket.read_exact(&mut [0; 1]).unwrap();
@@ -110,10 +111,10 @@ fn damaged_file_is_named_and_never_returns_wrong_content() {
     let home = Home::new();
     let script = "head -c 20000 /dev/zero | tr '\\0' x";
     for _ in 0..3 {
-        assert_eq!(home.grey(&["run", "-q", "--", "sh", "-c", script]).status, 0);
+        home.ok(&["run", "-q", "--", "sh", "-c", script]);
     }
     let expected = vec![b'x'; 20_000];
-    assert_eq!(home.grey(&["down"]).status, 0);
+    home.ok(&["down"]);
     let mut files: Vec<String> = [
         "log.redb",
         "state.redb",
@@ -330,8 +331,8 @@ fn new_data_directory_keeps_the_files_of_its_owner() {
 #[test]
 fn directory_of_a_local_cluster_becomes_no_server() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "true"]).status, 0);
-    assert_eq!(home.grey(&["down"]).status, 0);
+    home.ok(&["run", "true"]);
+    home.ok(&["down"]);
     let ran = home.grey(&["cluster", "init", "--name", "a", "--listen", "127.0.0.1:1"]);
     assert!(ran.status != 0 && ran.errors.contains("data directory of a local cluster"), "{}", ran.errors);
     assert!(home.grey(&["cluster", "root"]).text.contains("local"));
@@ -365,14 +366,14 @@ fn run_ends_when_cluster_stops_and_task_completes_after_next_start() {
         home.get::<grey_api::TaskStatus>("/v1/tasks/t1").is_ok_and(|task| task.state == "running")
     });
     // When: the cluster is stopped. Then: the run ends, with a hint how to continue.
-    assert_eq!(home.grey(&["down"]).status, 0);
+    home.ok(&["down"]);
     let ran = finish(run);
     assert_eq!(ran.status, 125, "{}", ran.errors);
     assert!(ran.errors.contains("the local cluster stopped"), "{}", ran.errors);
     assert!(ran.errors.contains("`grey attach t1` starts the cluster again"), "{}", ran.errors);
     // The task is not lost.
     std::fs::write(&gate, "").unwrap();
-    assert_eq!(home.grey(&["task", "wait", "t1"]).status, 0);
+    home.ok(&["task", "wait", "t1"]);
     assert_eq!(home.grey(&["task", "logs", "t1"]).text, "done\n");
 }
 
@@ -391,10 +392,10 @@ fn concurrent_run_and_down_lose_no_job_and_do_not_hang() {
         assert_eq!(ended.status, 0, "{}", ended.errors);
     }
     // The next cluster completes every accepted job.
-    let status = home.json(&["cluster", "status", "--json"]);
+    let status = home.json(&["cluster", "status"]);
     let submitted = status["jobs_submitted"].as_u64().unwrap();
     assert!(submitted >= accepted, "{submitted} jobs are known, {accepted} were acknowledged");
     for number in 1..=submitted {
-        assert_eq!(home.grey(&["job", "wait", &format!("j{number}")]).status, 0);
+        home.ok(&["job", "wait", &format!("j{number}")]);
     }
 }

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use grey_api::{ErrorCode, JobCreated, JobStatus, TaskStatus};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran};
 
 /// The commands of the guide's worked examples.
@@ -94,13 +95,13 @@ fn rerun_repeats_failed_and_dependent_tasks_and_reuses_other_outputs() {
     home.kill_9();
     assert_eq!(home.grey(&["job", "rerun", "j1", "-q"]).text, "j2\n");
     // Then: two tasks run, and the last has all 5 numbers.
-    assert_eq!(home.grey(&["job", "wait", "j2"]).status, 0);
+    home.ok(&["job", "wait", "j2"]);
     let job: JobStatus = home.get("/v1/jobs/j2").unwrap();
     assert_eq!(job.tasks, 2);
     assert_eq!(home.grey(&["task", "logs", "t8"]).text, "5\n6\n7\n8\n9\n");
     let ran = home.grey(&["task", "proof", "t8", "--out", "proof.json"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
-    assert_eq!(home.grey(&["verify", home.path("proof.json").to_str().unwrap()]).status, 0);
+    home.ok(&["verify", home.path("proof.json").to_str().unwrap()]);
 }
 
 #[test]
@@ -132,7 +133,7 @@ fn inputs_with_same_file_name_are_refused_and_named() {
         {"name": "a", "command": ["sh", "-c", "echo x >$GREY_OUT/same"], "outputs": ["same"], "count": 2},
         {"command": ["true"], "inputs_from": [{"task": "a", "path": "in"}]}
     ]}"#;
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let created: JobCreated = home.post("/v1/jobs", "application/json", body, None).unwrap();
     assert_eq!(home.grey(&["job", "wait", &created.job]).status, 1);
     let task: TaskStatus = home.get("/v1/tasks/t4").unwrap();
@@ -191,7 +192,7 @@ fn inputs_that_overlap_are_merged_or_refused_at_the_first_attempt() {
 #[test]
 fn invalid_task_order_is_refused_with_its_field() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     for (body, field, code) in [
         (
             r#"{"tasks":[{"name":"a","command":["x"],"after":["b"]}]}"#,
@@ -214,13 +215,13 @@ fn invalid_task_order_is_refused_with_its_field() {
         let problem = refused.problem().unwrap();
         assert_eq!((problem.field.as_deref(), problem.code), (Some(field), code), "{body}: {problem:?}");
     }
-    assert_eq!(home.json(&["cluster", "status", "--json"])["jobs_submitted"], 1);
+    assert_eq!(home.json(&["cluster", "status"])["jobs_submitted"], 1);
 }
 
 #[test]
 fn job_events_are_streamed_until_job_ends() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let gate = home.path("gate");
     let script = format!("while [ ! -e {} ]; do sleep 0.02; done; exit 4", gate.display());
     let body = serde_json::json!({ "tasks": [{ "command": ["sh", "-c", script] }] }).to_string();
@@ -243,7 +244,7 @@ fn job_events_are_streamed_until_job_ends() {
 #[test]
 fn explain_shows_queue_position_and_reason_of_waiting_task() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let body = r#"{"parallel": 1, "tasks": [
         {"name": "long", "command": ["sleep", "600"], "count": 50, "priority": 9},
         {"name": "last", "command": ["true"], "after": ["long"]}
@@ -252,16 +253,16 @@ fn explain_shows_queue_position_and_reason_of_waiting_task() {
     grey_testkit::wait_until("the first runs", || {
         home.get::<TaskStatus>("/v1/tasks/t2").is_ok_and(|task| task.state == "running")
     });
-    let middle = home.json(&["task", "explain", "t12", "--json"]);
+    let middle = home.json(&["task", "explain", "t12"]);
     assert_eq!(middle["ahead"].as_u64(), Some(9), "t3 to t11 are before it: {middle}");
     assert_eq!(middle["feasible"], true, "{middle}");
     assert!(middle["reason"].as_str().unwrap().contains("1 task(s) of its job run"), "{middle}");
-    let last = home.json(&["task", "explain", "t52", "--json"]);
+    let last = home.json(&["task", "explain", "t52"]);
     assert!(last["reason"].as_str().unwrap().contains("0 of 50"), "{last}");
     assert_eq!(last.get("ahead"), None, "it stands in no line before that");
     let text = home.grey(&["task", "explain", "t12"]).text;
     assert!(text.contains("ahead     9 task(s)") && text.contains("estimate  "), "{text}");
-    assert_eq!(home.grey(&["job", "cancel", "j2"]).status, 0);
+    home.ok(&["job", "cancel", "j2"]);
 }
 
 #[test]
@@ -275,7 +276,7 @@ fn wait_estimate_comes_from_run_times_of_tasks_of_same_job() {
     let body = format!(
         r#"{{"parallel": 1, "tasks": [{{"name": "long", "command": ["sh", "-c", "{script}"], "count": 50}}]}}"#
     );
-    assert_eq!(home.grey(&["job", "list"]).status, 0);
+    home.ok(&["job", "list"]);
     let _: JobCreated = home.post("/v1/jobs", "application/json", body, None).unwrap();
     let runs = |task: &str| {
         let status = || home.get::<TaskStatus>(&format!("/v1/tasks/{task}"));
@@ -284,22 +285,22 @@ fn wait_estimate_comes_from_run_times_of_tasks_of_same_job() {
     runs("t1");
     // Given: the first task of a job runs, and none has ended. The next one has no estimate yet, and later ones
     // a minimum.
-    let next = home.json(&["task", "explain", "t2", "--json"]);
+    let next = home.json(&["task", "explain", "t2"]);
     assert_eq!(next.get("estimated_wait_ms"), None, "{next}");
     assert!(home.grey(&["task", "explain", "t2"]).text.contains("estimate  unknown"));
     grey_testkit::wait_until("it has run for a while", || {
-        home.json(&["task", "explain", "t12", "--json"])["estimated_from"] == "running_times"
+        home.json(&["task", "explain", "t12"])["estimated_from"] == "running_times"
     });
     assert!(home.grey(&["task", "explain", "t12"]).text.contains("estimate  at least "));
     // When: it has ended. Then: the estimate for the others uses its duration.
     std::fs::write(&gate, "").unwrap();
     runs("t2");
-    let took_ms = home.json(&["task", "result", "t1", "--json"])["duration_us"].as_u64().unwrap() / 1_000;
-    let later = home.json(&["task", "explain", "t12", "--json"]);
+    let took_ms = home.json(&["task", "result", "t1"])["duration_us"].as_u64().unwrap() / 1_000;
+    let later = home.json(&["task", "explain", "t12"]);
     assert_eq!(later["estimated_from"], "durations", "{later}");
     let wait_ms = later["estimated_wait_ms"].as_u64().unwrap();
     assert!((9 * took_ms..=10 * took_ms).contains(&wait_ms), "nine others of {took_ms} ms each: {wait_ms}");
-    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    home.ok(&["job", "cancel", "j1"]);
 }
 
 #[test]
@@ -308,7 +309,7 @@ fn rerun_of_a_running_job_with_dependencies_names_what_it_needs() {
     let job =
         "version: 1\ntask:\n- { name: a, command: [sleep, '600'] }\n- { after: a, command: ['true'] }\n";
     std::fs::write(home.path("job.yaml"), job).unwrap();
-    assert_eq!(home.grey(&["submit", "job.yaml"]).status, 0);
+    home.ok(&["submit", "job.yaml"]);
     let refused = home.grey(&["job", "rerun", "j1"]);
     assert!(refused.errors.contains("j1 has not finished, and a job with"), "{}", refused.errors);
 }
@@ -317,11 +318,11 @@ fn rerun_of_a_running_job_with_dependencies_names_what_it_needs() {
 fn explain_takes_no_rate_from_tasks_that_ended_before_the_queue_began() {
     let home = Home::new();
     std::fs::write(home.path("short.yaml"), "version: 1\ntask:\n- { executor: noop, count: 300 }").unwrap();
-    assert_eq!(home.grey(&["submit", "short.yaml", "--wait"]).status, 0);
+    home.ok(&["submit", "short.yaml", "--wait"]);
     let long = "version: 1\ntask:\n- { command: [sleep, '600'], cpu: 1, count: 1000 }";
     std::fs::write(home.path("long.yaml"), long).unwrap();
-    assert_eq!(home.grey(&["submit", "long.yaml"]).status, 0);
-    let explained = home.json(&["task", "explain", "t1300", "--json"]);
+    home.ok(&["submit", "long.yaml"]);
+    let explained = home.json(&["task", "explain", "t1300"]);
     assert!(explained["ahead"].is_u64() && explained["estimated_from"] != "rate", "{explained}");
 }
 
@@ -331,9 +332,9 @@ fn rerun_takes_the_failed_items_of_a_running_sweep() {
     let job = "version = 1\nparallel = 1\n[[task]]\neach = { items = ['bad', '600'] }\ncpu = '100m'\n\
                command = ['sh', '-c', 'echo $GREY_ITEM; sleep $GREY_ITEM']\n";
     std::fs::write(home.path("job.toml"), job).unwrap();
-    home.json(&["submit", "job.toml", "--json"]);
+    home.json(&["submit", "job.toml"]);
     assert_eq!(home.grey(&["task", "wait", "t1"]).status, 1);
-    assert_eq!(home.json(&["job", "rerun", "j1", "--json"])["tasks"], 1);
+    assert_eq!(home.json(&["job", "rerun", "j1"])["tasks"], 1);
     assert_eq!(home.grey(&["job", "logs", "j2", "--follow"]).text, "bad\n");
 }
 
@@ -345,14 +346,14 @@ fn status_names_the_item_also_after_a_rerun_but_not_after_a_deletion() {
     std::fs::write(home.path("job.yaml"), job).unwrap();
     assert_eq!(home.grey(&["submit", "job.yaml", "--wait"]).status, 1);
     assert_eq!(home.grey(&["job", "rerun", "j1", "--wait"]).status, 1);
-    let item = |task: &str| home.json(&["task", "status", task, "--json"])["item"].clone();
+    let item = |task: &str| home.json(&["task", "status", task])["item"].clone();
     assert_eq!(["t2", "t4", "t5", "t7"].map(item), ["b", "6", "c", "b"]);
     assert!(home.grey(&["task", "status", "t1"]).text.contains("item      a\n"));
     assert!(home.grey(&["job", "result", "j1", "--state", "failed"]).text.contains("GREY_ITEM=b false"));
-    assert_eq!(home.grey(&["job", "delete", "j1"]).status, 0);
+    home.ok(&["job", "delete", "j1"]);
     assert!(item("t2").is_null());
     assert!(home.grey(&["job", "show", "j1"]).text.contains("are deleted"));
-    assert!(home.json(&["job", "status", "j2", "--json"])["content_deleted"].is_null());
+    assert!(home.json(&["job", "status", "j2"])["content_deleted"].is_null());
 }
 
 #[test]
@@ -388,7 +389,7 @@ fn rerun_keeps_an_item_that_inputs_and_variables_have_too() {
 #[test]
 fn equal_tasks_with_a_first_item_each_get_that_item() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let line = "{\"command\":[\"sh\",\"-c\",\"echo $GREY_ITEM\"],\"first_item\":5}\n";
     home.post::<serde_json::Value>("/v1/tasks", "application/x-ndjson", line.repeat(2), None).unwrap();
     assert_eq!(home.grey(&["job", "logs", "j2", "--follow"]).text, "5\n5\n");
@@ -401,8 +402,8 @@ fn rerun_takes_many_large_tasks_and_refuses_too_many_names() {
         serde_json::json!({ "count": 1_200, "command": ["sh", "-c", "sleep 600", "x".repeat(10_000)] });
     std::fs::write(home.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
-    assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
-    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    home.ok(&["submit", "job.json"]);
+    home.ok(&["job", "cancel", "j1"]);
     let rerun = |step: usize, last: u32| {
         let named: Vec<String> = (1..=last).step_by(step).map(|task| format!("t{task}")).collect();
         home.grey(&["job", "rerun", "j1", "--task", &named.join(",")])
@@ -427,10 +428,10 @@ fn scattered_tasks_with_equal_results_keep_their_execution_keys_in_a_rerun() {
     let task = serde_json::json!({ "each": { "range": "1..1000" }, "command": ["true", "x".repeat(10_000)] });
     std::fs::write(home.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
-    assert_eq!(home.grey(&["submit", "job.json", "--wait"]).status, 0);
+    home.ok(&["submit", "job.json", "--wait"]);
     let even: Vec<String> = (1..=500).map(|half| format!("t{}", 2 * half)).collect();
-    assert_eq!(home.grey(&["job", "rerun", "j1", "--task", &even.join(","), "--wait"]).status, 0);
-    let key = |task: u32| home.json(&["task", "exec-key", &format!("t{task}"), "--json"])["exec_key"].clone();
+    home.ok(&["job", "rerun", "j1", "--task", &even.join(","), "--wait"]);
+    let key = |task: u32| home.json(&["task", "exec-key", &format!("t{task}")])["exec_key"].clone();
     for half in 400..410 {
         assert_eq!(key(1_000 + half), key(2 * half), "t{}", 2 * half);
     }
@@ -451,12 +452,12 @@ fn rerun_resumes_an_array_with_more_tasks_than_a_submission_can_list() {
     std::fs::write(home.path("job.json"), job.to_string()).unwrap();
     assert_eq!(home.grey(&["submit", "job.json", "--wait"]).status, 1);
     std::fs::write(go, "").unwrap();
-    assert_eq!(home.json(&["job", "rerun", "j1", "--json"])["tasks"], 19_998);
+    assert_eq!(home.json(&["job", "rerun", "j1"])["tasks"], 19_998);
     assert_eq!(home.grey(&["job", "wait", "j2"]).status, 1);
     assert_eq!(home.grey(&["task", "logs", "t20002"]).text, "3 item3\n");
-    let status = home.json(&["task", "status", "t39998", "--json"]);
+    let status = home.json(&["task", "status", "t39998"]);
     assert_eq!((status["index"].as_u64(), status["item"].as_str()), (Some(19_999), Some("item19999")));
-    let key = |task: &str| home.json(&["task", "exec-key", task, "--json"])["exec_key"].clone();
+    let key = |task: &str| home.json(&["task", "exec-key", task])["exec_key"].clone();
     assert!(key("t3").is_string() && key("t3") == key("t20001") && key("t3") != key("t20002"));
     // Reruns of the rerun: 2 parts, a task alone, and the whole job.
     for (selection, task, expected) in [

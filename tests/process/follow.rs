@@ -4,12 +4,13 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStdout, Stdio};
 
 use grey_api::JobCreated;
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, wait_until};
 
 /// A cluster with nothing to do.
 fn ready() -> Home {
     let home = Home::queueing();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     home
 }
 
@@ -118,7 +119,7 @@ fn followed_log_ends_when_task_is_cancelled_before_or_after_start() {
             .is_ok_and(|task| task.state == "pending")
     });
     for id in [&task, &waiting] {
-        assert_eq!(home.grey(&["task", "cancel", id]).status, 0);
+        home.ok(&["task", "cancel", id]);
     }
     assert_eq!(line(&mut stdout), "");
     assert_eq!(line(&mut nothing), "");
@@ -202,9 +203,7 @@ fn followed_job_log_obeys_an_interrupt_between_ended_tasks() {
         { "command": ["sh", "-c", first], "cpu_millicores": 10 }, { "command": ["seq", "20000"], "count": 20 },
     ]});
     home.post::<JobCreated>("/v1/jobs", "application/json", job.to_string(), None).unwrap();
-    wait_until("the others have ended", || {
-        home.json(&["job", "status", "j2", "--json"])["counts"]["completed"] == 20
-    });
+    wait_until("the others have ended", || home.json(&["job", "status", "j2"])["counts"]["completed"] == 20);
     let mut command = home.command(&["job", "logs", "j2", "--follow"]);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut printed = BufReader::new(child.stdout.take().unwrap());

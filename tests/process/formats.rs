@@ -1,6 +1,7 @@
 //! How results are printed, and jobs that are run again, through the real binary.
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use serde_json::Value;
 
 /// A home in which j1 has three tasks, the second of which failed, and j2 one that succeeded.
@@ -10,7 +11,7 @@ fn with_two_jobs() -> Home {
                 command = [\"sh\", \"-c\", \"echo $GREY_INDEX; test $GREY_INDEX != 1\"]\n";
     std::fs::write(home.path("three.toml"), text).unwrap();
     assert_eq!(home.grey(&["submit", "three.toml", "--wait"]).status, 1);
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     home
 }
 
@@ -44,7 +45,7 @@ fn listing_fetches_pages_up_to_limit() {
     let home = Home::new();
     let many = "{\"executor\":\"noop\",\"count\":2500}";
     std::fs::write(home.path("many.ndjson"), many).unwrap();
-    assert_eq!(home.grey(&["submit", "many.ndjson", "--wait", "--quiet"]).status, 0);
+    home.ok(&["submit", "many.ndjson", "--wait", "--quiet"]);
     let names = |limit: &str| {
         let ran = home.grey(&["task", "list", "--job", "j1", "-o", "name", "--limit", limit]);
         assert_eq!(ran.status, 0, "{}", ran.errors);
@@ -55,7 +56,7 @@ fn listing_fetches_pages_up_to_limit() {
     assert_eq!(all, expected);
     assert_eq!(names("1700"), expected[..1_700]);
     assert_eq!(names("3"), expected[..3]);
-    let whole = home.json(&["task", "list", "--job", "j1", "--limit", "0", "-o", "json"]);
+    let whole = home.json(&["task", "list", "--job", "j1", "--limit", "0"]);
     assert_eq!(whole["tasks"].as_array().unwrap().len(), 2_500);
     assert!(whole.get("next").is_none());
     let table = home.grey(&["task", "list", "--job", "j1", "--limit", "0"]).text;
@@ -141,7 +142,7 @@ fn idempotency_key_makes_command_repeatable() {
 fn rerun_selects_failed_all_or_named_tasks() {
     let home = with_two_jobs();
     let again = |arguments: &[&str]| {
-        let created = home.json(&[&["job", "rerun", "j1", "--json"], arguments].concat());
+        let created = home.json(&[&["job", "rerun", "j1"], arguments].concat());
         let job = created["job"].as_str().unwrap().to_owned();
         home.grey(&["job", "wait", &job]);
         (created["tasks"].as_u64().unwrap(), home.grey(&["job", "logs", &job]).text)
@@ -171,10 +172,10 @@ fn rerun_of_whole_job_keeps_task_order_and_arrays() {
                 command = [\"sh\", \"-c\", \"echo $GREY_ITEM > $GREY_OUT/$GREY_ITEM\"]\noutputs = [\"*\"]\n\
                 [[task]]\nname = \"whole\"\ninputs = [{ from = \"part\", to = \"in\" }]\ncommand = [\"sh\", \"-c\", \"cat in/*\"]\n";
     std::fs::write(home.path("order.toml"), text).unwrap();
-    assert_eq!(home.grey(&["submit", "order.toml", "--wait"]).status, 0);
-    let created = home.json(&["job", "rerun", "j1", "--all", "--json"]);
+    home.ok(&["submit", "order.toml", "--wait"]);
+    let created = home.json(&["job", "rerun", "j1", "--all"]);
     assert_eq!(created["tasks"], 3);
-    assert_eq!(home.grey(&["job", "wait", "j2"]).status, 0);
+    home.ok(&["job", "wait", "j2"]);
     assert_eq!(home.grey(&["task", "logs", "t6"]).text, "a\nb\n");
 }
 
@@ -183,7 +184,7 @@ fn whole_listing_into_a_closed_pipe_gives_no_hint() {
     let home = Home::new();
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\nexecutor = 'noop'\ncount = 3000\n")
         .unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml", "--wait"]).status, 0);
+    home.ok(&["submit", "job.toml", "--wait"]);
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let mut command = home.command(&["task", "list", "--job", "j1", "--limit", "0"]);
@@ -197,7 +198,7 @@ fn row_of_a_task_has_no_exit_code_of_an_earlier_attempt() {
     let task =
         "command = ['sh', '-c', 'test $GREY_ATTEMPT = 1 && exit 77; sleep 600']\nretries = { failure = 1 }";
     std::fs::write(home.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     let row = || -> Vec<String> {
         let table = home.grey(&["task", "list", "--job", "j1"]).text;
         table.lines().last().unwrap().split_whitespace().skip(2).take(3).map(str::to_owned).collect()
@@ -213,7 +214,7 @@ fn wait_says_how_many_failures_its_causes_leave_out() {
     std::fs::write(home.path("job.toml"), job).unwrap();
     let waited = home.grey(&["submit", "job.toml", "--wait"]);
     assert!(waited.errors.contains("4 more failed"), "{}", waited.errors);
-    let again = home.json(&["job", "rerun", "j1", "--task", "t2..t4,t3", "--json"]);
+    let again = home.json(&["job", "rerun", "j1", "--task", "t2..t4,t3"]);
     assert_eq!(again["tasks"], 3, "ranges may overlap");
 }
 

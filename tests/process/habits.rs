@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Write;
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, finish, wait_until};
 
 /// Runs a command with a text at standard input.
@@ -103,14 +104,14 @@ fn waiting_command_names_the_tasks_before_it() {
     let home = Home::new();
     let many = r#"{"version":1,"task":{"count":5000,"command":["sleep","60"]}}"#;
     std::fs::write(home.path("many.json"), many).unwrap();
-    assert_eq!(home.grey(&["submit", "many.json"]).status, 0);
+    home.ok(&["submit", "many.json"]);
     let errors = home.path("errors");
     let mut command = home.command(&["run", "echo", "done"]);
     let child = command.stdout(Stdio::piped()).stderr(File::create(&errors).unwrap()).spawn().unwrap();
     let told = || std::fs::read_to_string(&errors).unwrap();
     wait_until("the queue is named", || told().contains("task(s) of its tenant are ahead of it"));
     assert!(told().contains("t5001 waits"), "{}", told());
-    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    home.ok(&["job", "cancel", "j1"]);
     let ran = finish(child);
     assert_eq!((ran.status, ran.text.as_str()), (0, "done\n"), "{}", told());
 }
@@ -131,7 +132,7 @@ fn local_cluster_does_not_hold_the_lock_of_its_first_command() {
 #[test]
 fn doctor_reports_a_local_cluster_that_hangs() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     grey_testkit::kill(home.process_id(), "STOP");
     let ran = home.grey(&["doctor"]);
     grey_testkit::kill(home.process_id(), "CONT");

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::process::Stdio;
 
 use grey_api::{ClientError, ErrorCode, JobCreated};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, NDJSON, Ran, batch, code, kill};
 use serde_json::Value;
 
@@ -118,7 +119,7 @@ fn loopback_api_requires_token_and_refuses_foreign_origins() {
 #[test]
 fn documented_get_endpoints_exist_and_job_events_end_with_job() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let document: Value = home.get("/openapi.json").unwrap();
     for (path, operations) in document["paths"].as_object().unwrap() {
         if operations.get("get").is_none() || path.ends_with("events") {
@@ -152,7 +153,7 @@ fn documented_get_endpoints_exist_and_job_events_end_with_job() {
 #[test]
 fn repeated_submission_creates_one_job_and_batch_is_atomic() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let body = batch(2, "true");
     let first: JobCreated = home.post("/v1/tasks", NDJSON, body.clone(), Some("key")).unwrap();
     let second: JobCreated = home.post("/v1/tasks", NDJSON, body.clone(), Some("key")).unwrap();
@@ -161,7 +162,7 @@ fn repeated_submission_creates_one_job_and_batch_is_atomic() {
     let other = home.post::<JobCreated>("/v1/tasks", NDJSON, batch(3, "true"), Some("key")).unwrap_err();
     assert_eq!(code(&other), ErrorCode::IdempotencyConflict);
 
-    let submitted = || home.json(&["cluster", "status", "--json", "-q"])["tasks_submitted"].as_u64().unwrap();
+    let submitted = || home.json(&["cluster", "status", "-q"])["tasks_submitted"].as_u64().unwrap();
     let before = submitted();
     let mut lines: Vec<String> = body.lines().map(str::to_owned).collect();
     lines.push("{\"command\":[\"true\"],\"cpu_milicores\":1}".to_owned());

@@ -3,6 +3,7 @@
 //! A task that uses too much first checks that its group has the expected limit.
 
 use grey_api::{ClusterStatus, JobCreated, TaskExplanation, TaskResult};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, missing, wait_until};
 
 /// Doubles a text until it has 128 MiB, if the limit is 64 MiB.
@@ -16,7 +17,7 @@ x=0123456789abcdef; i=0; while [ $i -lt 23 ]; do x=$x$x; i=$((i+1)); done; echo 
 /// A local cluster, if its worker can enforce limits.
 fn limiting() -> Option<Home> {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let status: ClusterStatus = home.get("/v1/cluster").unwrap();
     if ["limits", "full"].contains(&status.workers[0].sandbox.as_str()) {
         return Some(home);
@@ -53,8 +54,8 @@ fn cluster_enforces_limits_once_an_operator_chooses_them() {
     // Without an amount, the worker's default applies.
     let ran = home.grey(&["run", "--", "true"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
-    assert_eq!(home.grey(&["cluster", "isolation", "none"]).status, 0);
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["cluster", "isolation", "none"]);
+    home.ok(&["run", "--", "true"]);
     let after: TaskResult = home.get("/v1/tasks/t4/result").unwrap();
     assert_eq!(after.sandbox, "pid-namespace");
 }
@@ -65,14 +66,14 @@ fn quota_caps_a_task_that_names_no_memory() {
     let below = home.grey(&["tenant", "quota", "default", "--max-memory", "256MiB", "--max-cpu", "500m"]);
     assert!(below.text.contains("until an operator runs `grey cluster isolation limits`"), "{}", below.text);
     assert!(home.grey(&["cluster", "status"]).text.contains("can use more than their quota"));
-    assert_eq!(home.grey(&["cluster", "isolation", "limits"]).status, 0);
+    home.ok(&["cluster", "isolation", "limits"]);
     let shown = home.grey(&["tenant", "show", "default"]).text;
     assert!(shown.contains("gets 500m of CPU and 64") && !shown.contains("warning"), "{shown}");
     let ran = home.grey(&["run", "--", "sh", "-c", &format!("echo $GREY_CPUS $OMP_NUM_THREADS; {BOMB}")]);
     assert!(ran.status == 125 && ran.errors.contains("its cap is 64MiB"), "{ran:?}");
     assert_eq!(ran.text, "1 1\n");
 
-    assert_eq!(home.grey(&["cluster", "caps", "off"]).status, 0);
+    home.ok(&["cluster", "caps", "off"]);
     assert!(home.grey(&["tenant", "show", "default"]).text.contains("runs `grey cluster caps on`"));
     assert_eq!(
         home.grey(&["run", "--cpu", "100m", "--", "sh", "-c", BOMB]).status,
@@ -90,7 +91,7 @@ fn tenant_and_task_can_demand_limits() {
         home.get::<TaskResult>(&format!("/v1/tasks/{task}/result")).unwrap().sandbox
     };
     assert_eq!(sandbox_of(&["run", "--sandbox", "limits", "--", "true"], "t2"), "limits");
-    assert_eq!(home.grey(&["tenant", "create", "ada"]).status, 0);
+    home.ok(&["tenant", "create", "ada"]);
     let ran = home.grey(&["tenant", "isolation", "ada", "limits"]);
     assert!(ran.status == 0 && ran.text.contains("limits"), "{ran:?}");
     assert_eq!(sandbox_of(&["run", "-t", "ada", "--", "true"], "t3"), "limits");

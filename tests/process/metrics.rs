@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Stdio};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::manual::assert_generated;
 use grey_testkit::metrics::{ask, exposed, scrape};
 use grey_testkit::{Home, Ran, free_port, kill, wait_until};
@@ -96,8 +97,8 @@ fn table(heading: &str, scraped: &str, is_wanted: impl Fn(&str) -> bool) -> Stri
 #[test]
 fn documented_metrics_match_exposed_metrics() {
     let watched = Watched::new();
-    assert_eq!(watched.home.grey(&["run", "--", "true"]).status, 0);
-    assert_eq!(watched.home.grey(&["tenant", "quota", "default", "--max-concurrent", "100"]).status, 0);
+    watched.home.ok(&["run", "--", "true"]);
+    watched.home.ok(&["tenant", "quota", "default", "--max-concurrent", "100"]);
     let (of_the_node, mut of_tenants) = (scrape(watched.port), String::new());
     let mut api = UnixStream::connect(watched.home.data().join("grey.sock")).unwrap();
     api.write_all(b"GET /v1/metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
@@ -112,12 +113,12 @@ fn documented_metrics_match_exposed_metrics() {
 fn metrics_count_per_tenant_and_have_no_task_labels() {
     let watched = Watched::new();
     let home = &watched.home;
-    assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
-    assert_eq!(home.grey(&["run", "-t", "red", "--", "true"]).status, 0);
+    home.ok(&["tenant", "create", "red"]);
+    home.ok(&["run", "-t", "red", "--", "true"]);
     assert_eq!(home.grey(&["run", "-t", "red", "--", "false"]).status, 1);
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
-    assert_eq!(home.grey(&["schedule", "create", "yearly", "--cron", "@yearly", "--", "true"]).status, 0);
-    assert_eq!(home.grey(&["schedule", "run", "yearly"]).status, 0);
+    home.ok(&["run", "--", "true"]);
+    home.ok(&["schedule", "create", "yearly", "--cron", "@yearly", "--", "true"]);
+    home.ok(&["schedule", "run", "yearly"]);
     assert_ne!(home.grey(&["task", "status", "t999"]).status, 0);
     // Scrapes soon after each other get the same text, so repeat them.
     wait_until("all of it is counted", || {

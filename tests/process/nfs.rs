@@ -1,5 +1,6 @@
 //! A data directory whose file system answers like NFS. `tests/hosts/machines.rs` has a real mount.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::machine::within;
 use grey_testkit::{Home, Ran, missing, require};
 

@@ -1,5 +1,6 @@
 //! Flags, variables and the file of a node: their precedence, and errors that name the source of a wrong value.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran};
 
 /// The lines with the problems of a node that must not start.

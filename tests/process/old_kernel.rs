@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, grey_binary, missing, require};
 
 /// Runs a program under a filter that answers like Linux 5.9 and 5.10: `close_range` does not know the flag

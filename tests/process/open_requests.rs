@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, wait_until};
 
 use super::tenants::Site;
@@ -50,7 +51,7 @@ fn stalled_uploads_of_tenant_leave_room_for_other_tenants() {
 #[test]
 fn log_records_cluster_changes_of_disconnected_clients() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "-q", "--", "true"]).status, 0);
+    home.ok(&["run", "-q", "--", "true"]);
     let made = || {
         let listed = home.grey(&["tenant", "list", "-o", "name"]).text;
         listed.lines().filter(|name| name.starts_with("gone-")).count()
@@ -118,7 +119,7 @@ fn revoked_token_ends_its_open_requests() {
     // When: the token is revoked.
     let listed = site.home.grey(&["token", "list", "-o", "jsonl"]).text;
     let listed: serde_json::Value = serde_json::from_str(listed.trim()).unwrap();
-    assert_eq!(site.home.grey(&["token", "revoke", listed["id"].as_str().unwrap()]).status, 0);
+    site.home.ok(&["token", "revoke", listed["id"].as_str().unwrap()]);
     // Then: they end. The event stream closes, the log breaks off, and requests without a response are refused.
     rest(events);
     let log = rest(log);

@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, wait_until};
 
 /// A local cluster whose task `t1` prints a line, and another one when the file `go` exists.
@@ -13,7 +14,7 @@ fn with_waiting_task() -> Home {
         format!("echo one; until [ -e {} ]; do sleep 0.05; done; echo two", home.path("go").display());
     let job = serde_json::json!({ "version": 1, "task": [{ "command": ["sh", "-c", script] }] });
     std::fs::write(home.path("job.json"), job.to_string()).unwrap();
-    assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
+    home.ok(&["submit", "job.json"]);
     wait_until("the task writes", || home.grey(&["task", "logs", "t1"]).text == "one\n");
     home
 }
@@ -53,9 +54,9 @@ fn followed_log_outlasts_the_10_s_for_which_nginx_avoids_a_failed_server() {
 fn change_without_an_answer_is_repeated_or_named_as_uncertain() {
     let home = Home::new();
     for tenant in ["a", "b"] {
-        assert_eq!(home.grey(&["tenant", "create", tenant]).status, 0);
+        home.ok(&["tenant", "create", tenant]);
     }
-    assert_eq!(home.grey(&["schedule", "create", "s", "--cron", "@yearly", "--", "true"]).status, 0);
+    home.ok(&["schedule", "create", "s", "--cron", "@yearly", "--", "true"]);
     for (command, status, said) in [
         (["tenant", "suspend", "a"], 0, ""),
         (["tenant", "resume", "b"], 0, ""),

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use grey_api::{BlobsMissing, ClusterStatus, ErrorCode, FairnessReport, JobCreated, JobStatus};
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::user::User;
 use grey_testkit::{Home, Ran, code, wait_until};
 
@@ -397,7 +398,7 @@ fn invalid_retention_is_refused_before_start() {
 #[test]
 fn local_cluster_keeps_its_times_and_shorter_ones_wait() {
     let home = Home::new();
-    let results_ms = || home.json(&["cluster", "retention", "--json"])["results_ms"].as_u64().unwrap();
+    let results_ms = || home.json(&["cluster", "retention"])["results_ms"].as_u64().unwrap();
     done(&home, &[("GREY_RETAIN_RESULTS", "6mo"), ("GREY_RETAIN_HISTORY", "1y")], &["run", "seq", "100000"]);
     done(&home, &[], &["cluster", "check"]);
     done(&home, &[], &["down"]);

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, Ran, kill};
 
@@ -79,7 +80,7 @@ fn results_of_a_job_can_be_saved_after_its_end() {
         assert_eq!(std::fs::read_to_string(file("out/f")).unwrap(), "kept\n");
         assert!(file("result.json").exists());
         let proof = file("proof.json").display().to_string();
-        assert_eq!(home.grey(&["verify", &proof]).status, 0);
+        home.ok(&["verify", &proof]);
     }
 }
 
@@ -120,7 +121,7 @@ fn task_that_changes_its_stored_output_fails_without_blame_for_the_worker() {
     ];
     for (script, task) in scripts.iter().zip(["t1", "t2", "t3", "t4"]) {
         assert_eq!(home.grey(&["run", "--buffered", "--", "sh", "-c", script]).status, 125, "{script}");
-        let result = home.json(&["task", "result", task, "--json"]);
+        let result = home.json(&["task", "result", task]);
         assert_eq!(
             (result["outcome"].as_str(), result["attempt"].as_u64()),
             (Some("output_refused"), Some(1)),
@@ -200,7 +201,7 @@ fn completions_offer_ids_of_running_cluster_and_start_none() {
     let home = Home::new();
     assert_eq!(home.grey(&["__complete", "ids"]).text, "");
     assert!(!home.data().exists());
-    assert_eq!(home.grey(&["run", "-q", "--", "true"]).status, 0);
+    home.ok(&["run", "-q", "--", "true"]);
     assert_eq!(home.grey(&["__complete", "ids"]).text, "j1\nt1\n");
     std::fs::write(home.path("complete.bash"), home.grey(&["completions", "bash"]).stdout).unwrap();
     let script = "source complete.bash; COMP_WORDS=(\"$0\" logs ''); COMP_CWORD=2; _grey_live \"$0\" '' logs; \
@@ -292,7 +293,7 @@ fn second_fetch_removes_the_output_files_of_the_failed_attempt() {
     let job =
         format!("version = 1\n[[task]]\ncommand = ['sh', '-c', '{script}']\nretries = 1\noutputs = ['**']\n");
     std::fs::write(home.path("job.toml"), job).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     let fetch = || home.grey(&["job", "result", "j1", "--results", "saved"]);
     let out = home.path("saved/t1/out");
     grey_testkit::wait_until("the failed attempt is saved", || {
@@ -302,7 +303,7 @@ fn second_fetch_removes_the_output_files_of_the_failed_attempt() {
     std::fs::write(out.join("edited"), "mine").unwrap();
     std::fs::write(out.join("added"), "mine").unwrap();
     std::fs::write(go, "").unwrap();
-    assert_eq!(home.grey(&["job", "wait", "j1"]).status, 0);
+    home.ok(&["job", "wait", "j1"]);
     let fetched = fetch();
     assert_eq!(fetched.status, 0, "{}", fetched.errors);
     let mut names: Vec<_> =
@@ -318,7 +319,7 @@ fn table_of_results_has_the_attempts_that_were_saved() {
     let task =
         "command = ['sh', '-c', 'test $GREY_ATTEMPT = 2 && sleep 1']\ncount = 15\nretries = 1\ncpu = 0.01";
     std::fs::write(home.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     let fetch = || home.grey(&["job", "result", "j1", "--results", "saved"]).text;
     grey_testkit::wait_until("all have completed", || {
         let table = fetch();
@@ -334,7 +335,7 @@ fn table_of_results_has_the_attempts_that_were_saved() {
 fn exec_passes_on_keys_that_were_typed_ahead() {
     let home = Home::new();
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     grey_testkit::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
     let mut terminal = Terminal::with(home.command(&["task", "exec", "-it", "t1", "--", "sh"]));
     terminal.type_keys(b"exit 7\n");
@@ -345,7 +346,7 @@ fn exec_passes_on_keys_that_were_typed_ahead() {
 fn exec_behind_a_stalled_reader_restores_the_terminal_after_a_signal() {
     let home = Home::new();
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     grey_testkit::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
     let (_unread, mut output) = std::io::pipe().unwrap();
     rustix::io::ioctl_fionbio(&output, true).unwrap();
@@ -366,11 +367,8 @@ fn fetch_keeps_the_output_files_of_another_cluster_with_the_same_task_id() {
     let (first, second) = (Home::new(), Home::new());
     let saved = first.path("saved");
     for (home, name) in [(&first, "one"), (&second, "two")] {
-        assert_eq!(
-            home.grey(&["run", "--out", "*", "--", "sh", "-c", &format!("date > $GREY_OUT/{name}")]).status,
-            0
-        );
-        assert_eq!(home.grey(&["job", "result", "j1", "--results", saved.to_str().unwrap()]).status, 0);
+        home.ok(&["run", "--out", "*", "--", "sh", "-c", &format!("date > $GREY_OUT/{name}")]);
+        home.ok(&["job", "result", "j1", "--results", saved.to_str().unwrap()]);
     }
     assert!(saved.join("t1/out/one").exists() && saved.join("t1/out/two").exists());
 }
@@ -379,7 +377,7 @@ fn fetch_keeps_the_output_files_of_another_cluster_with_the_same_task_id() {
 fn exec_takes_non_blocking_pipes_and_names_unreadable_input() {
     let home = Home::new();
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     grey_testkit::wait_until("it runs", || home.grey(&["task", "exec", "t1", "--", "true"]).status == 0);
     let exec = |script| home.command(&["task", "exec", "-i", "t1", "--", "sh", "-c", script]);
     let ((input, mut typed), (mut printed, output)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());

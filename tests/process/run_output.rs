@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, Ran, finish, kill, wait_until};
 
@@ -82,7 +83,7 @@ fn run_ends_with_125_when_repeated_output_differs() {
         ran.errors
     );
     // The task itself continues, and its output can be read.
-    assert_eq!(home.grey(&["task", "wait", "t1"]).status, 0);
+    home.ok(&["task", "wait", "t1"]);
     assert_eq!(home.grey(&["task", "logs", "t1"]).text, "two\n");
 }
 
@@ -159,7 +160,7 @@ fn output_of_cancelled_task_is_printed_and_can_be_read_afterwards() {
         assert!(ran.errors.contains("why\n"), "{arguments:?}: {}", ran.errors);
     }
     let results = home.path("results");
-    assert_eq!(home.grey(&["job", "result", "j1", "--results", results.to_str().unwrap()]).status, 0);
+    home.ok(&["job", "result", "j1", "--results", results.to_str().unwrap()]);
     assert_eq!(std::fs::read_to_string(results.join("t1/stdout")).unwrap(), "begun\nstopped\n");
     assert!(std::fs::read_to_string(results.join("t1/stderr")).unwrap().ends_with("2000\nwhy\n"));
 }
@@ -170,18 +171,18 @@ fn task_cancelled_in_its_retry_tells_its_attempts_apart() {
     let script = r#"echo try $GREY_ATTEMPT; [ $GREY_ATTEMPT = 1 ] && exit 1; exec sleep 600"#;
     let job = serde_json::json!({ "version": 1, "task": { "command": ["sh", "-c", script], "retries": 1 } });
     std::fs::write(home.path("job.json"), job.to_string()).unwrap();
-    home.json(&["submit", "job.json", "--json"]);
+    home.json(&["submit", "job.json"]);
     wait_until("the retry runs", || home.grey(&["task", "logs", "t1"]).text == "try 2\n");
     let refusal = || home.grey(&["task", "result", "t1", "--attempt", "2"]).errors;
     assert!(refusal().contains("attempt 2 has not ended"), "{}", refusal());
-    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    home.ok(&["job", "cancel", "j1"]);
     assert_eq!(home.grey(&["job", "wait", "j1"]).status, 1);
     assert!(refusal().contains("attempt 2 of task t1 ended without an accepted result"), "{}", refusal());
     assert!(refusal().contains("returned to the queue before its start"), "{}", refusal());
-    let status = home.json(&["task", "status", "t1", "--json"]);
+    let status = home.json(&["task", "status", "t1"]);
     assert_eq!(status["reason"], "it was cancelled; attempt 1 had failed: exit code 1");
     // The saved output is the one that the saved proof covers.
-    assert_eq!(home.grey(&["job", "result", "j1", "--results", "results"]).status, 0);
+    home.ok(&["job", "result", "j1", "--results", "results"]);
     assert_eq!(std::fs::read_to_string(home.path("results/t1/stdout")).unwrap(), "try 1\n");
     let unknown = home.grey(&["job", "wait", "j9"]).errors;
     assert!(unknown.contains("no job j9") && !unknown.contains("continues"), "{unknown}");
@@ -190,8 +191,8 @@ fn task_cancelled_in_its_retry_tells_its_attempts_apart() {
 #[test]
 fn verification_names_a_missing_empty_directory() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--out", "**", "--", "sh", "-c", "mkdir $GREY_OUT/e"]).status, 0);
-    assert_eq!(home.grey(&["job", "result", "j1", "--results", "r"]).status, 0);
+    home.ok(&["run", "--out", "**", "--", "sh", "-c", "mkdir $GREY_OUT/e"]);
+    home.ok(&["job", "result", "j1", "--results", "r"]);
     let verify = || home.grey(&["verify", "--results", "r/t1/out", "r/t1/proof.json"]);
     assert_eq!(verify().status, 0);
     std::fs::remove_dir(home.path("r/t1/out/e")).unwrap();
@@ -224,14 +225,14 @@ fn verification_tells_directory_marks_from_added_files() {
 #[test]
 fn signal_cancels_the_task_while_nothing_reads_its_output() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let mut command = home.command(&["run", "--", "sh", "-c", "seq 200000 >&2; sleep 600"]);
     let (unread, writer) = std::io::pipe().unwrap();
     let mut child = command.stdout(writer.try_clone().unwrap()).stderr(writer).spawn().unwrap();
     wait_until("the pipe fills", || rustix::io::ioctl_fionread(&unread).unwrap() > 16_384);
     kill(child.id().try_into().unwrap(), "TERM");
     wait_until("the command has ended", || child.try_wait().unwrap().is_some());
-    assert_eq!(home.json(&["task", "status", "t2", "--json"])["state"], "cancelled");
+    assert_eq!(home.json(&["task", "status", "t2"])["state"], "cancelled");
 }
 
 #[test]
@@ -263,14 +264,14 @@ fn options_that_would_lose_a_result_are_refused_first() {
     let home = Home::new();
     for (arguments, said) in [
         ("run --proof absent/ true", "cannot be written there"),
-        ("run --memory 1073741824 true", "1073741824B"),
+        ("run --memory 1073741824 true", "a number and a unit"),
         ("token create ada --role operator -o name", "name"),
     ] {
         let ran = home.grey(&arguments.split(' ').collect::<Vec<_>>());
         assert!(ran.status != 0 && ran.text.is_empty() && ran.errors.contains(said), "{ran:?}");
     }
     assert_eq!(home.grey(&["cluster", "retention", "--logs", "9d", "-o", "name"]).status, 2);
-    assert_ne!(home.json(&["cluster", "retention", "--json"])["logs_ms"], 9 * 86_400_000);
+    assert_ne!(home.json(&["cluster", "retention"])["logs_ms"], 9 * 86_400_000);
 }
 
 #[test]
@@ -278,7 +279,7 @@ fn signal_ends_the_list_of_saved_results_while_nothing_reads_it() {
     let home = Home::new();
     let job = "version = 1\n[[task]]\ncount = 200\nexecutor = 'noop'\n";
     std::fs::write(home.path("job.toml"), job).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml", "--wait"]).status, 0);
+    home.ok(&["submit", "job.toml", "--wait"]);
     let mut command = home.command(&["job", "result", "j1", "--results", "r", "--json"]);
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let unread = child.stdout.take().unwrap();
@@ -291,8 +292,8 @@ fn signal_ends_the_list_of_saved_results_while_nothing_reads_it() {
 #[test]
 fn saved_results_without_output_files_verify() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "echo", "hi"]).status, 0);
-    assert_eq!(home.grey(&["job", "result", "j1", "--results", "r"]).status, 0);
+    home.ok(&["run", "echo", "hi"]);
+    home.ok(&["job", "result", "j1", "--results", "r"]);
     let ran = home.grey(&["verify", "--results", "r/t1/out", "r/t1/proof.json"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use grey_api::{JobList, ScheduleStatus, TaskExplanation, TaskStatus};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, wait_until};
 
 use super::tenants::Site;
@@ -50,20 +51,20 @@ fn missed_runs_take_place_once_each_also_after_a_crash() {
     ]);
     assert_eq!((created.status, created.text.as_str()), (0, "report\n"), "{}", created.errors);
     home.kill_9();
-    assert_eq!(home.grey(&["schedule", "list"]).status, 0);
+    home.ok(&["schedule", "list"]);
     wait_until("the missed runs have ended", || outputs(&home, "report").len() >= 6);
     home.kill_9();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let due = outputs(&home, "report");
     assert!(due.is_sorted() && due.iter().collect::<BTreeSet<_>>().len() == due.len(), "{due:?}");
     assert!(due.iter().all(|due| due.ends_with(":00:00.000Z")), "{due:?}");
     // 1 run stands for all of them.
     let once = ["schedule", "create", "once", "--cron", "@hourly", "--since", "6h", "--", "true"];
-    assert_eq!(home.grey(&once).status, 0);
+    home.ok(&once);
     wait_until("a run has ended", || !outputs(&home, "once").is_empty());
     assert_eq!(shown(&home, "once").runs.len(), 1);
     let skipped = [&once[..3], &["--missed", "skip", "--replace"], &once[3..]].concat();
-    assert_eq!(home.grey(&skipped).status, 0);
+    home.ok(&skipped);
     let early = home.grey(&[
         "schedule",
         "create",
@@ -92,10 +93,10 @@ fn set(home: &Home, options: &str) -> String {
 fn replaced_schedule_keeps_its_missed_runs() {
     let home = Home::new();
     set(&home, "--cron @yearly");
-    assert_eq!(home.grey(&["schedule", "pause", "s"]).status, 0);
+    home.ok(&["schedule", "pause", "s"]);
     set(&home, "--cron @hourly --since 6h");
     set(&home, "--cron @hourly");
-    assert_eq!(home.grey(&["schedule", "resume", "s"]).status, 0);
+    home.ok(&["schedule", "resume", "s"]);
     wait_until("the missed runs have ended", || {
         set(&home, "--cron @hourly");
         outputs(&home, "s").len() >= 6
@@ -113,15 +114,15 @@ fn manual_run_uses_no_due_time_and_a_paused_schedule_is_not_late() {
         home.grey(&[&create[..], options, &["--", "sleep", "600"]].concat()).errors
     };
     set(&[]);
-    assert_eq!(home.grey(&["schedule", "run", "s"]).status, 0);
-    assert_eq!(home.grey(&["tenant", "quota", "default", "--queued", "1"]).status, 0);
+    home.ok(&["schedule", "run", "s"]);
+    home.ok(&["tenant", "quota", "default", "--queued", "1"]);
     wait_until("the manual run has started", || {
         home.grey(&["task", "status", "t1"]).text.contains("running")
     });
     let notes = set(&["--since", "5d"]);
     assert!(notes.contains("next run: now, for ") && !notes.contains("no effect"), "{notes}");
     wait_until("the quota delays a run", || shown(&home, "s").delayed_by.is_some());
-    assert_eq!(home.grey(&["schedule", "pause", "s"]).status, 0);
+    home.ok(&["schedule", "pause", "s"]);
     assert_eq!(shown(&home, "s").delayed_by, None);
 }
 
@@ -147,12 +148,12 @@ fn run_on_time_does_not_replace_missed_runs() {
 #[test]
 fn run_that_fills_the_queue_is_replaced_or_lets_the_next_one_be_skipped() {
     let home = Home::queueing();
-    assert_eq!(home.grey(&["tenant", "quota", "default", "--queued", "3"]).status, 0);
+    home.ok(&["tenant", "quota", "default", "--queued", "3"]);
     let job = "version = 1\n[[task]]\ncommand = ['true']\ncount = 3\ndevices = { missing = 1 }\n";
     std::fs::write(home.path("job.toml"), job).unwrap();
     let create = |overlap| {
         let options = ["--cron", "@yearly", "--overlap", overlap, "--replace"];
-        assert_eq!(home.grey(&[&["schedule", "create", "s", "job.toml"][..], &options].concat()).status, 0);
+        home.ok(&[&["schedule", "create", "s", "job.toml"][..], &options].concat());
     };
     create("replace");
     for job in ["j1\n", "j2\n"] {
@@ -162,7 +163,7 @@ fn run_that_fills_the_queue_is_replaced_or_lets_the_next_one_be_skipped() {
     create("skip");
     let refused = home.grey(&["schedule", "run", "s"]);
     assert!(refused.status != 0 && refused.errors.contains("j2"), "{refused:?}");
-    assert_eq!(home.grey(&["job", "cancel", "j2"]).status, 0);
+    home.ok(&["job", "cancel", "j2"]);
 }
 
 #[test]
@@ -176,8 +177,8 @@ fn schedule_is_shown_run_paused_and_removed() {
     .unwrap();
     let submitted = home.grey(&["submit", "job.toml"]);
     assert!(submitted.errors.contains("grey schedule create NAME FILE"), "{}", submitted.errors);
-    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
-    assert_eq!(home.grey(&["schedule", "create", "nightly", "job.toml", "--missed", "skip"]).status, 0);
+    home.ok(&["job", "cancel", "j1"]);
+    home.ok(&["schedule", "create", "nightly", "job.toml", "--missed", "skip"]);
     let status = shown(&home, "nightly");
     assert_eq!(
         (status.zone.as_str(), status.missed.as_str(), status.next.len()),
@@ -193,14 +194,14 @@ fn schedule_is_shown_run_paused_and_removed() {
     let refused = home.grey(&["schedule", "run", "nightly"]);
     assert!(refused.status == 3 && refused.errors.contains("j2 has not ended"), "{}", refused.errors);
     assert_eq!(home.grey(&["job", "list", "--schedule", "nightly", "-q"]).text.lines().count(), 2);
-    assert_eq!(home.grey(&["schedule", "pause", "nightly"]).status, 0);
+    home.ok(&["schedule", "pause", "nightly"]);
     assert!(home.grey(&["schedule", "list"]).text.contains("paused"));
     assert!(home.grey(&["schedule", "show", "nightly"]).text.contains("sleep 60"));
-    assert_eq!(home.grey(&["schedule", "resume", "nightly"]).status, 0);
-    assert_eq!(home.grey(&["schedule", "remove", "nightly"]).status, 0);
+    home.ok(&["schedule", "resume", "nightly"]);
+    home.ok(&["schedule", "remove", "nightly"]);
     let gone = home.grey(&["schedule", "show", "nightly"]);
     assert!(gone.status != 0 && gone.errors.contains("grey schedule list"), "{}", gone.errors);
-    let audited = home.json(&["audit", "list", "--action", "schedule", "--json"]);
+    let audited = home.json(&["audit", "list", "--action", "schedule"]);
     let records = audited["records"].as_array().unwrap();
     assert_eq!(records[0]["action"], "schedule.remove");
     assert!(records.iter().all(|record| record["actor"] == "owner"), "{audited}");
@@ -221,7 +222,7 @@ fn schedule_is_shown_run_paused_and_removed() {
 #[test]
 fn job_is_submitted_at_its_minute() {
     let home = Home::new();
-    assert_eq!(home.grey(&["schedule", "create", "tick", "--cron", "* * * * *", "--", "true"]).status, 0);
+    home.ok(&["schedule", "create", "tick", "--cron", "* * * * *", "--", "true"]);
     let due_ms = shown(&home, "tick").next[0].at_ms;
     let begun = Instant::now();
     while shown(&home, "tick").runs.is_empty() {
@@ -239,17 +240,17 @@ fn job_waits_for_the_success_or_the_end_of_others() {
     let script = format!("while [ ! -e {} ]; do sleep 0.05; done; exit 1", gate.display());
     let body = |script: &str| format!("{{\"command\":[\"sh\",\"-c\",\"{script}\"]}}");
     std::fs::write(home.path("tasks.ndjson"), body(&script)).unwrap();
-    assert_eq!(home.grey(&["submit", "tasks.ndjson"]).status, 0);
+    home.ok(&["submit", "tasks.ndjson"]);
     for (name, key) in [("ok.toml", "after"), ("any.toml", "after_any")] {
         let file = format!("version = 1\n{key} = \"j1\"\ntask = {{ command = [\"echo\", \"done\"] }}\n");
         std::fs::write(home.path(name), file).unwrap();
-        assert_eq!(home.grey(&["submit", name]).status, 0);
+        home.ok(&["submit", name]);
     }
     let explained: TaskExplanation = home.get("/v1/tasks/t2/explain").unwrap();
     assert!(explained.reason.as_deref().unwrap().contains("the success of job j1"), "{explained:?}");
     home.kill_9();
     std::fs::write(&gate, "").unwrap();
-    assert_eq!(home.grey(&["job", "wait", "j3"]).status, 0);
+    home.ok(&["job", "wait", "j3"]);
     assert_eq!(home.grey(&["job", "wait", "j2"]).status, 1);
     let cancelled: TaskStatus = home.get("/v1/tasks/t2").unwrap();
     assert_eq!(cancelled.state, "cancelled");
@@ -258,8 +259,8 @@ fn job_waits_for_the_success_or_the_end_of_others() {
     assert_eq!(home.grey(&["run", "--after", "j3", "--after-any", "j1", "--", "echo", "yes"]).text, "yes\n");
     let refused = home.grey(&["run", "--after", "j1", "--", "echo", "no"]);
     assert!(refused.status == 130 && refused.errors.contains("j1"), "{}", refused.errors);
-    assert_eq!(home.grey(&["job", "rerun", "j2", "-q"]).status, 0);
-    assert_eq!(home.grey(&["job", "wait", "j6"]).status, 0);
+    home.ok(&["job", "rerun", "j2", "-q"]);
+    home.ok(&["job", "wait", "j6"]);
     let missing = home.grey(&["run", "--after", "j99", "--", "true"]);
     assert!(missing.status == 125 && missing.errors.contains("no job j99"), "{}", missing.errors);
 }
@@ -281,12 +282,12 @@ fn schedule_belongs_to_its_tenant_and_outlives_the_token_of_its_author() {
     let viewer = site.token("v", "viewer", Some("red"));
     assert!(site.as_bearer(&viewer, &["schedule", "list"]).text.contains("mine"));
     assert_eq!(site.as_bearer(&viewer, &["schedule", "pause", "mine"]).status, 3);
-    let tokens = site.home.json(&["token", "list", "--json"]);
+    let tokens = site.home.json(&["token", "list"]);
     let own = tokens.as_array().unwrap().iter().find(|token| token["name"] == "r").unwrap();
-    assert_eq!(site.home.grey(&["token", "revoke", own["id"].as_str().unwrap()]).status, 0);
+    site.home.ok(&["token", "revoke", own["id"].as_str().unwrap()]);
     let run = site.home.grey(&["schedule", "run", "mine", "-t", "red"]);
     assert!(run.status == 0 || run.errors.contains("has not ended"), "{}", run.errors);
-    assert_eq!(site.home.grey(&["tenant", "suspend", "red"]).status, 0);
+    site.home.ok(&["tenant", "suspend", "red"]);
     let suspended = site.home.grey(&["schedule", "run", "mine", "-t", "red"]);
     assert!(suspended.errors.contains("suspended") || suspended.errors.contains("has not ended"));
     // A job of another tenant is refused like one that does not exist.

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, Ran, finish, kill, wait_until};
 
@@ -24,8 +25,8 @@ fn secret_is_set_replaced_used_and_removed() {
     assert_eq!(set(&home, "PASSWORD", b"first\n").status, 0);
     assert_eq!(set(&home, "PASSWORD", b"second\n").status, 0);
     std::fs::write(home.path("key"), [0xff, 0, b'\n']).unwrap();
-    assert_eq!(home.grey(&["secret", "set", "tls.key", "--from-file", "key"]).status, 0);
-    let listed = home.json(&["secret", "list", "--json"]);
+    home.ok(&["secret", "set", "tls.key", "--from-file", "key"]);
+    let listed = home.json(&["secret", "list"]);
     let versions: Vec<_> =
         listed.as_array().unwrap().iter().map(|secret| secret["version"].as_u64()).collect();
     assert_eq!(versions, [Some(2), Some(1)], "{listed}");
@@ -36,7 +37,7 @@ fn secret_is_set_replaced_used_and_removed() {
     // The cluster finds its key again after a crash.
     home.kill_9();
     assert_eq!(home.grey(&used).text, "second\n ff 00 0a\n");
-    assert_eq!(home.grey(&["secret", "remove", "PASSWORD"]).status, 0);
+    home.ok(&["secret", "remove", "PASSWORD"]);
     for refused in [&used[..], &["job", "rerun", "j1", "--all"]] {
         let ran = home.grey(refused);
         assert!(ran.errors.contains("no secret `PASSWORD`"), "{refused:?}: {}", ran.errors);
@@ -51,7 +52,7 @@ fn secret_is_set_replaced_used_and_removed() {
 
 /// The status of the key that encrypts all secrets.
 fn key(home: &Home) -> serde_json::Value {
-    home.json(&["cluster", "status", "--json"])["secrets"].clone()
+    home.json(&["cluster", "status"])["secrets"].clone()
 }
 
 #[test]
@@ -79,14 +80,14 @@ fn key_of_all_secrets_is_replaced_while_tasks_run_and_after_crashes() {
     assert_eq!(std::fs::read(earlier).unwrap(), stored, "earlier backups need it");
     let used = ["run", "--secret", "S19", "--", "sh", "-c", "echo $S19"];
     assert_eq!(home.grey(&used).text, "value 19\n");
-    assert_eq!(home.json(&["secret", "list", "--json"])[0]["version"], 1);
+    assert_eq!(home.json(&["secret", "list"])[0]["version"], 1);
     assert_eq!(finish(running.take().unwrap()).text, "value 7\n");
     let audited = home.grey(&["audit", "list", "--json"]).text;
     assert!(audited.contains("secret.rekey\"") && audited.contains("secret.rekey-end"), "{audited}");
     // When: the process is killed at any moment of a replacement. Then: the next one completes it.
     for _ in 0..3 {
         let before = key(&home)["key"].clone();
-        assert_eq!(home.grey(&["secret", "rekey", "--no-wait"]).status, 0);
+        home.ok(&["secret", "rekey", "--no-wait"]);
         home.kill_9();
         assert_eq!(home.grey(&used).text, "value 19\n");
         wait_until("the next key has replaced the earlier one", || {

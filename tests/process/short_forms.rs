@@ -1,11 +1,12 @@
 //! Short forms of frequent commands on the real binary.
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 
 #[test]
 fn short_form_acts_like_its_long_form() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "-q", "--", "echo", "hi"]).status, 0);
+    home.ok(&["run", "-q", "--", "echo", "hi"]);
     for (short, long) in [
         (&["logs", "t1"][..], &["task", "logs", "t1"][..]),
         (&["logs", "j1"], &["job", "logs", "j1"]),
@@ -21,7 +22,7 @@ fn short_form_acts_like_its_long_form() {
     assert_eq!(home.grey(&["logs", "t1"]).text, "hi\n");
     // The value of an option is no subcommand.
     let socket = format!("unix:{}", home.data().join("grey.sock").display());
-    assert_eq!(home.grey(&["context", "add", "logs", &socket]).status, 0);
+    home.ok(&["context", "add", "logs", &socket]);
     assert_eq!(home.grey(&["--context", "logs", "logs", "t1"]).text, "hi\n");
     for (word, said) in [("cancel", "grey cancel t1"), ("stop", "grey down"), ("list", "grey job list")] {
         let unknown = home.grey(&[word]);
@@ -37,7 +38,7 @@ fn short_form_acts_like_its_long_form() {
 #[test]
 fn states_in_other_spellings_select_the_same_jobs_and_tasks() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "-q", "--", "true"]).status, 0);
+    home.ok(&["run", "-q", "--", "true"]);
     for (list, state, found) in [
         (&["jobs"][..], "COMPLETED", "j1\n"),
         (&["ps", "--job", "j1"], "Succeeded", "t1\n"),
@@ -51,7 +52,7 @@ fn states_in_other_spellings_select_the_same_jobs_and_tasks() {
 #[test]
 fn refused_commands_say_what_to_write_instead() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "-q", "--", "true"]).status, 0);
+    home.ok(&["run", "-q", "--", "true"]);
     let _socket = std::os::unix::net::UnixListener::bind(home.path("socket")).unwrap();
     for (arguments, status, said) in [
         (&["rerun", "j1"][..], 1, "grey job rerun j1 --all"),

@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::process::Stdio;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, finish, kill};
 
 /// The outputs of a job's tasks, in their order.
@@ -60,7 +61,7 @@ fn check_prints_all_problems_and_submits_nothing() {
         assert!(ran.errors.contains(said), "`{said}` is missing in {}", ran.errors);
     }
     std::fs::write(home.path("good.yaml"), "version: 1\ntask: { command: [x], count: 7 }\n").unwrap();
-    let checked = home.json(&["submit", "--check", "good.yaml", "--json"]);
+    let checked = home.json(&["submit", "--check", "good.yaml"]);
     assert_eq!((checked["tasks"].as_u64(), checked["file"].as_str()), (Some(7), Some("good.yaml")));
     std::fs::write(home.path("lines.ndjson"), "{\"command\":[\"x\"]}\n{\"comand\":1}\n{}\n").unwrap();
     let ran = home.grey(&["submit", "--check", "lines.ndjson"]);
@@ -82,13 +83,13 @@ fn job_without_items_succeeds_where_its_file_allows_it() {
     let ran = home.grey(&["submit", "job.toml", "--wait", "--junit", "report.xml"]);
     assert!(ran.status == 0 && ran.errors.contains("no tasks"), "{}", ran.errors);
     assert!(std::fs::read_to_string(home.path("report.xml")).unwrap().contains("tests=\"0\""));
-    assert_eq!(home.json(&["submit", "job.toml", "--json"])["tasks"], 0);
+    assert_eq!(home.json(&["submit", "job.toml"])["tasks"], 0);
     // A script that passes the name on must not get the results of the latest job.
-    assert_eq!(home.grey(&["run", "--out", "other", "touch", "other"]).status, 0);
+    home.ok(&["run", "--out", "other", "touch", "other"]);
     let job = home.grey(&["submit", "job.toml", "-o", "name"]).text;
     assert_eq!(job, "j2\n");
-    assert_eq!(home.grey(&["job", "wait", "j2"]).status, 0);
-    assert_eq!(home.grey(&["job", "result", "j2", "--results", "saved"]).status, 0);
+    home.ok(&["job", "wait", "j2"]);
+    home.ok(&["job", "result", "j2", "--results", "saved"]);
     assert!(!home.path("saved/t1").exists());
     let ran = home.grey(&["schedule", "create", "empty", "--cron", "@daily", "job.toml"]);
     assert!(ran.status == 2 && ran.errors.contains("reads its items only once"), "{}", ran.errors);
@@ -104,7 +105,7 @@ fn task_after_one_without_items_waits_for_earlier_tasks_and_gets_an_empty_direct
             { "inputs": [{ "from": "test", "to": "in" }], "command": ["rmdir", "in"] },
         ]});
         std::fs::write(home.path("job.json"), job.to_string()).unwrap();
-        let id = home.json(&["submit", "job.json", "--json"])["job"].as_str().unwrap().to_owned();
+        let id = home.json(&["submit", "job.json"])["job"].as_str().unwrap().to_owned();
         home.grey(&["job", "wait", &id]);
         let tasks: grey_api::TaskList = home.get(&format!("/v1/jobs/{id}/tasks")).unwrap();
         assert_eq!(tasks.tasks[1].state, expected, "{:?}", tasks.tasks[1]);
@@ -114,7 +115,7 @@ fn task_after_one_without_items_waits_for_earlier_tasks_and_gets_an_empty_direct
 #[test]
 fn result_of_an_unknown_job_creates_no_directory() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     assert_ne!(
         home.grey(&["job", "result", "j9", "--junit", "out/report.xml", "--results", "out"]).status,
         0
@@ -128,7 +129,7 @@ fn junit_report_of_a_rerun_keeps_the_indexes_of_an_array() {
     let text = "version: 1\ntask: { name: shard, count: 3, command: [sh, -c, 'test $GREY_INDEX != 2'] }\n";
     std::fs::write(home.path("job.yaml"), text).unwrap();
     assert_eq!(home.grey(&["submit", "job.yaml", "--wait"]).status, 1);
-    home.json(&["job", "rerun", "j1", "--json"]);
+    home.json(&["job", "rerun", "j1"]);
     home.grey(&["job", "wait", "j2"]);
     for job in ["j1", "j2"] {
         home.grey(&["job", "result", job, "--junit", "report.xml"]);
@@ -189,7 +190,7 @@ fn interrupt_ends_a_stream_and_says_how_to_continue() {
     kill(i32::try_from(submit.id()).unwrap(), "INT");
     let ran = finish(submit);
     assert!(ran.status == 130 && ran.errors.contains("again with `--key mine`"), "{}", ran.errors);
-    assert_eq!(home.grey(&["job", "wait", "j1"]).status, 0);
+    home.ok(&["job", "wait", "j1"]);
 }
 
 #[test]
@@ -219,8 +220,8 @@ fn stream_is_cut_into_jobs_that_the_quota_admits() {
     for (tenant, quota) in
         [("burst", &["--rate", "500", "--burst", "50"][..]), ("queue", &["--queued", "100"])]
     {
-        assert_eq!(home.grey(&["tenant", "create", tenant]).status, 0);
-        assert_eq!(home.grey(&[&["tenant", "quota", tenant], quota].concat()).status, 0);
+        home.ok(&["tenant", "create", tenant]);
+        home.ok(&[&["tenant", "quota", tenant], quota].concat());
         let submitted = home.grey(&["submit", "--tenant", tenant, &file]);
         assert_eq!((submitted.status, submitted.text.lines().count()), (0, 3), "{}", submitted.errors);
     }

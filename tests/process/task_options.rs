@@ -7,6 +7,7 @@ use grey_api::{
     BlobCreated, ClientError, ErrorCode, JobCreated, JobStatus, StreamEnd, StreamedJob, TaskExplanation,
     TimeoutChanged,
 };
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, wait_until};
 
 /// A cluster whose worker is in zone a and has two GPUs.
@@ -24,7 +25,7 @@ fn task_gets_its_devices_and_runs_on_worker_with_its_label() {
     let script = "echo $GREY_DEVICE_GPU";
     let ran = home.grey(&["run", "--device", "gpu=2", "--constraint", "zone=a", "--", "sh", "-c", script]);
     assert_eq!((ran.status, ran.text.as_str()), (0, "0,1\n"), "{}", ran.errors);
-    let workers = home.json(&["cluster", "status", "--json"])["workers"].clone();
+    let workers = home.json(&["cluster", "status"])["workers"].clone();
     assert_eq!(workers[0]["labels"]["disk"], "ssd");
     assert_eq!(workers[0]["devices"]["gpu"]["count"], 2);
     assert_eq!(workers[0]["tier"], "software");
@@ -101,13 +102,13 @@ fn array_task_gets_its_item_and_file_also_on_rerun() {
     assert_eq!([4, 5, 6, 7].map(said), ["x y", "", "7", "tab\tnewline\n."]);
     // The execution keys differ by the item alone.
     let key = |task: u32| {
-        let shown = home.json(&["task", "exec-key", &format!("t{task}"), "--json"]);
+        let shown = home.json(&["task", "exec-key", &format!("t{task}")]);
         shown["exec_key"].as_str().unwrap().to_owned()
     };
     let keys: std::collections::BTreeSet<String> = [1, 2, 3].map(key).into_iter().collect();
     assert_eq!(keys.len(), 3);
     // A rerun of the failed task has the same item.
-    let again = home.json(&["job", "rerun", "j1", "--json"]);
+    let again = home.json(&["job", "rerun", "j1"]);
     assert_eq!(again["tasks"], 1);
     let task = again["first_task"].as_str().unwrap();
     home.grey(&["task", "wait", task]);
@@ -117,7 +118,7 @@ fn array_task_gets_its_item_and_file_also_on_rerun() {
 #[test]
 fn item_list_with_wrong_line_or_count_is_refused() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let submit = |list: &str, count: u32| {
         let kept: BlobCreated = home.post("/v1/blobs", "application/octet-stream", list, None).unwrap();
         let task = serde_json::json!({
@@ -147,11 +148,11 @@ fn timeout_can_be_changed_while_task_runs() {
         home.get::<grey_api::TaskStatus>("/v1/tasks/t1").is_ok_and(|task| task.state == "running")
     });
     // When: its timeout becomes shorter than it has run.
-    let changed = home.json(&["task", "timeout", "t1", "1ms", "--json"]);
+    let changed = home.json(&["task", "timeout", "t1", "1ms"]);
     assert_eq!(changed["tasks"], 1);
     // Then: it times out, and further changes of its timeout are refused.
     assert_eq!(running.wait().unwrap().code(), Some(124));
-    let message = home.json(&["task", "status", "t1", "--json"])["result"]["message"].clone();
+    let message = home.json(&["task", "status", "t1"])["result"]["message"].clone();
     assert_eq!(message, "the task ran longer than its timeout of 1 ms");
     let ended = home.grey(&["task", "timeout", "t1", "1h"]);
     assert_eq!(ended.status, 3);
@@ -164,8 +165,8 @@ fn timeout_can_be_changed_while_task_runs() {
 #[test]
 fn data_directory_of_other_format_is_refused_and_left_unchanged() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
-    assert_eq!(home.grey(&["down"]).status, 0);
+    home.ok(&["run", "--", "true"]);
+    home.ok(&["down"]);
     let mark = home.data().join("format");
     let written = std::fs::read(&mark).unwrap();
     for found in [Some("1"), Some("2"), Some("99"), None] {
@@ -210,7 +211,7 @@ fn task_stream_creates_jobs_before_it_ends() {
 #[test]
 fn invalid_line_ends_task_stream_and_earlier_jobs_stay() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let good = "{\"executor\":\"noop\"}\n".repeat(10_000);
     let send =
         |text: &str, key: &str| home.lines("/v1/tasks/stream", "application/x-ndjson", text, Some(key));
@@ -244,8 +245,8 @@ fn invalid_line_ends_task_stream_and_earlier_jobs_stay() {
 #[test]
 fn task_above_the_quota_is_named_by_its_line_or_position() {
     let home = Home::new();
-    assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
-    assert_eq!(home.grey(&["tenant", "quota", "red", "--max-memory", "512MiB"]).status, 0);
+    home.ok(&["tenant", "create", "red"]);
+    home.ok(&["tenant", "quota", "red", "--max-memory", "512MiB"]);
     // Equal tasks are one group of the job.
     let small = r#"{"executor":"noop"}"#;
     let large = r#"{"executor":"noop","memory_bytes":1073741824}"#;
@@ -277,13 +278,13 @@ fn invalid_worker_labels_or_devices_are_refused_at_start() {
         // Errors of the background process before it accepts requests are in its log, which the message names.
         assert!(ran.errors.contains(said) || ran.errors.contains("grey.log") && home.log().contains(said));
     }
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
 }
 
 #[test]
 fn task_stream_takes_keys_of_128_bytes() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     for (last, jobs) in [('a', 2), ('a', 2), ('b', 3)] {
         let key = format!("{}{last}", "k".repeat(127));
         home.lines("/v1/tasks/stream", "application/x-ndjson", r#"{"executor":"noop"}"#, Some(&key)).unwrap();
@@ -317,9 +318,9 @@ fn run_sets_disk_processes_open_files_and_the_other_options_of_task_files() {
     {
         assert_eq!(submit(other).status, 3, "{other}");
     }
-    assert_eq!(home.grey(&["cancel", "t1"]).status, 0);
+    home.ok(&["cancel", "t1"]);
     assert_eq!(waiting.wait().unwrap().code(), Some(130));
-    assert_eq!(home.grey(&["run", "--executor", "noop"]).status, 0);
+    home.ok(&["run", "--executor", "noop"]);
     let refused = home.grey(&["run", "--verify", "always", "--", "true"]);
     assert!(refused.errors.contains("a re-execution needs another one"), "{}", refused.errors);
     let refused = home.grey(&["run", "--disk", "300TiB", "--", "true"]);
@@ -336,7 +337,7 @@ fn run_prints_a_task_file_that_does_the_same() {
     assert_eq!(printed.status, 0, "{}", printed.errors);
     assert!(!home.data().exists(), "nothing runs");
     std::fs::write(home.path("job.toml"), printed.text).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml", "--wait"]).status, 0);
+    home.ok(&["submit", "job.toml", "--wait"]);
     assert_eq!(home.grey(&["logs", "t1"]).text, "content\n7\n");
     assert_eq!(home.grey(&[&["run"], &flags[..]].concat()).text, "content\n7\n");
     assert_eq!(home.grey(&["run", "--print-task-file", "--stdin", "-", "cat"]).status, 2);

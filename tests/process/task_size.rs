@@ -1,6 +1,7 @@
 //! The size of a task: the variables that tell it, and the samples that show its use.
 
 use grey_api::{JobUsage, TaskResult, TaskUsage};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, missing, wait_until};
 
 const MIB: u64 = 1 << 20;
@@ -27,7 +28,7 @@ fn use_is_shown_live_kept_as_a_series_and_compared_with_the_request() {
     let job =
         format!("version = 1\n[[task]]\ncommand = ['sh', '-c', \"{script}\"]\nmemory = '1GiB'\ncpu = 1\n");
     std::fs::write(home.path("job.toml"), job).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     wait_until("samples show its memory and its file", || {
         let usage: TaskUsage = home.get("/v1/tasks/t1/usage").unwrap();
         let shows =
@@ -39,7 +40,7 @@ fn use_is_shown_live_kept_as_a_series_and_compared_with_the_request() {
     assert!(top.lines().any(|line| line.starts_with("t1 ") && line.contains("/1 GiB")), "{top}");
 
     std::fs::write(home.path("go"), "").unwrap();
-    assert_eq!(home.grey(&["job", "wait", "j1"]).status, 0);
+    home.ok(&["job", "wait", "j1"]);
     home.grey(&["down"]);
     let advice = home.grey(&["job", "usage", "j1"]).text;
     assert!(advice.contains("next time, request: cpu = "), "{advice}");
@@ -53,13 +54,13 @@ fn use_is_shown_live_kept_as_a_series_and_compared_with_the_request() {
 #[test]
 fn peak_memory_leaves_out_cached_files() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
-    let level = home.json(&["cluster", "status", "--json"])["workers"][0]["sandbox"].clone();
+    home.ok(&["run", "--", "true"]);
+    let level = home.json(&["cluster", "status"])["workers"][0]["sandbox"].clone();
     if level != "limits" && level != "full" {
         return missing("control-groups", &format!("the worker offers {level}"));
     }
     let script = "head -c 100M /dev/zero >big";
-    assert_eq!(home.grey(&["run", "--sandbox", "limits", "--", "sh", "-c", script]).status, 0);
+    home.ok(&["run", "--sandbox", "limits", "--", "sh", "-c", script]);
     let result: TaskResult = home.get("/v1/tasks/t2/result").unwrap();
     assert!(result.peak_memory_bytes < 20 * MIB, "{result:?}");
 }

@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 
 use grey_api::{StreamEnd, TenantStatus};
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, wait_until};
 
 const NOOP: &str = "{\"executor\":\"noop\"}\n";
@@ -41,7 +42,7 @@ fn stream_and_quota_obey_the_burst_of_the_configuration() {
 #[test]
 fn stream_of_arrays_is_cut_by_their_tasks() {
     let home = started(&[]);
-    assert_eq!(home.grey(&["tenant", "quota", "red", "--queued", "100"]).status, 0);
+    home.ok(&["tenant", "quota", "red", "--queued", "100"]);
     let end = end_of(&home, "?tenant=red", &"{\"executor\":\"noop\",\"count\":10}\n".repeat(20));
     assert_eq!((end.jobs, end.tasks), (4, 200));
 }
@@ -70,7 +71,7 @@ fn stream_with_a_length_may_be_larger_than_a_request() {
 fn idle_stream_ends_with_its_token() {
     let home = started(&[]);
     let token = home.grey(&["token", "create", "r", "--role", "submitter", "-t", "red"]).text;
-    let page = home.json(&["ui", "--json"]);
+    let page = home.json(&["ui"]);
     let host = page["address"].as_str().unwrap().strip_prefix("http://").unwrap();
     let mut stream = std::net::TcpStream::connect(host).unwrap();
     stream.set_read_timeout(Some(grey_testkit::patience())).unwrap();
@@ -81,6 +82,6 @@ fn idle_stream_ends_with_its_token() {
     let id = home.grey(&["token", "list", "-o", "json"]).text;
     let tokens: Vec<serde_json::Value> = serde_json::from_str(&id).unwrap();
     let id = tokens.iter().find(|token| token["name"] == "r").unwrap()["id"].as_str().unwrap();
-    assert_eq!(home.grey(&["token", "revoke", id]).status, 0);
+    home.ok(&["token", "revoke", id]);
     assert!(BufReader::new(stream).lines().any(|line| line.unwrap().contains("the token was revoked")));
 }

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, kill};
 use serde_json::Value;
 
@@ -19,7 +20,7 @@ impl Site {
     pub(crate) fn new() -> Site {
         let site = Site::started(Home::queueing());
         for name in ["red", "blue"] {
-            assert_eq!(site.home.json(&["tenant", "create", name, "--json"])["name"], *name);
+            assert_eq!(site.home.json(&["tenant", "create", name])["name"], *name);
             let ran = site.home.grey(&["run", "-t", name, "--", "echo", name]);
             assert_eq!(ran.status, 0, "{}", ran.errors);
         }
@@ -106,7 +107,7 @@ fn tenant_token_accesses_only_its_tenant() {
     // Red submits without naming its tenant, and can name no other.
     let ran = site.as_bearer(&red, &["run", "--", "echo", "mine"]);
     assert_eq!((ran.status, ran.text.as_str()), (0, "mine\n"), "{}", ran.errors);
-    let job = site.home.json(&["job", "status", "j3", "--json"]);
+    let job = site.home.json(&["job", "status", "j3"]);
     assert_eq!((job["tenant"].as_str(), job["submitter"].as_str()), (Some("red"), Some("red-ci")));
     let told = |tenant: &str| {
         let ran = site.as_bearer(&red, &["run", "-t", tenant, "--", "true"]);
@@ -199,7 +200,7 @@ fn upload_is_known_after_a_restart_and_an_accepted_submission_can_be_repeated_wi
     assert!(first.contains(r#""job":"j4""#), "{first}");
     let site = Site::started(site.end());
     assert!(submit(&site, "second").contains(r#""job":"j5""#));
-    assert_eq!(site.home.grey(&["job", "wait", "j5"]).status, 0);
+    site.home.ok(&["job", "wait", "j5"]);
     std::fs::remove_file(site.home.data().join(format!("blobs/{}/{digest}", &digest.to_string()[..2])))
         .unwrap();
     let (again, other) = (submit(&site, "first"), submit(&site, "other"));
@@ -271,11 +272,11 @@ fn roles_limit_commands_and_revoked_token_is_refused() {
 fn a_suspended_tenant_submits_nothing_until_it_is_resumed() {
     let site = Site::new();
     let red = site.token("r", "submitter", Some("red"));
-    assert_eq!(site.home.json(&["tenant", "suspend", "red", "--json"])["suspended"], true);
+    assert_eq!(site.home.json(&["tenant", "suspend", "red"])["suspended"], true);
     let ran = site.as_bearer(&red, &["run", "--", "true"]);
     assert!(ran.status == 125 && ran.errors.contains("tenant_suspended"), "{}", ran.errors);
     assert_eq!(site.as_bearer(&red, &["job", "list", "-o", "name"]).text, "j1\n", "it sees what it has");
-    assert_eq!(site.home.json(&["tenant", "resume", "red", "--json"])["suspended"], false);
+    assert_eq!(site.home.json(&["tenant", "resume", "red"])["suspended"], false);
     assert_eq!(site.as_bearer(&red, &["run", "-q", "--", "true"]).status, 0);
     assert_eq!(site.home.grey(&["tenant", "create", "red"]).status, 3, "the name is taken");
     assert_eq!(site.home.grey(&["tenant", "create", "Red"]).status, 3, "the name is none");
@@ -285,7 +286,7 @@ fn a_suspended_tenant_submits_nothing_until_it_is_resumed() {
 #[test]
 fn revocation_by_a_name_names_the_identity() {
     let home = Home::new();
-    let created = home.json(&["token", "create", "ada", "--role", "auditor", "--json"]);
+    let created = home.json(&["token", "create", "ada", "--role", "auditor"]);
     let id = &created["status"]["id"].as_str().or(created["id"].as_str()).unwrap()[..12];
     let refused = home.grey(&["token", "revoke", "ada"]);
     assert!(

@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, finish, kill, wait_until};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
@@ -16,7 +17,7 @@ use super::tenants::Site;
 #[test]
 fn top_prints_one_view_without_terminal_and_counted_json_documents() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let ran = home.grey(&["top"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
     for said in [
@@ -54,12 +55,12 @@ fn top_prints_one_view_without_terminal_and_counted_json_documents() {
 #[test]
 fn top_shows_running_and_waiting_tasks_with_tenant_share() {
     let home = Home::new();
-    assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
+    home.ok(&["tenant", "create", "red"]);
     // Each takes all CPUs, so that one runs and the others wait.
-    let cpu = home.json(&["cluster", "status", "--json"])["workers"][0]["cpu_millicores"].as_u64().unwrap();
+    let cpu = home.json(&["cluster", "status"])["workers"][0]["cpu_millicores"].as_u64().unwrap();
     let task = serde_json::json!({ "command": ["sleep", "600"], "cpu_millicores": cpu, "count": 3 });
     let job: Value = home.post("/v1/tasks?tenant=red", "application/json", task.to_string(), None).unwrap();
-    let look = || home.json(&["top", "--json", "-q"]);
+    let look = || home.json(&["top", "-q"]);
     // The worker prefetches a second one, which does not count as running.
     wait_until("one runs", || look()["tenants"][0]["share_permille"].as_u64() > Some(0));
     let document = look();
@@ -111,7 +112,7 @@ fn waiting_at_a_terminal_draws_a_bar_for_each_stage_and_clears_them() {
         { "name": "train", "after": ["fetch"], "command": ["sleep", "600"] },
     ]});
     std::fs::write(home.path("job.json"), job.to_string()).unwrap();
-    home.json(&["submit", "job.json", "--json"]);
+    home.json(&["submit", "job.json"]);
     let script = r#"TERM=xterm exec "$0" job wait j1 2>&1"#;
     let mut seat = Seat::at(home.command_of("sh".as_ref(), &["-c", script, grey_testkit::grey_binary()]));
     let seen = seat.read_until("j1: 2 of 3, 1 running");
@@ -174,7 +175,7 @@ impl Seat {
 #[test]
 fn top_exits_on_key_or_signal_and_restores_terminal() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let (leave, enter) = ("\u{1b}[?25h\u{1b}[?1049l", "\u{1b}[?1049h");
     let ways: [(&str, fn(&mut Seat)); 4] = [
         ("q", |seat| seat.person.write_all(b"xq").unwrap()),
@@ -201,7 +202,7 @@ fn top_exits_on_key_or_signal_and_restores_terminal() {
 #[test]
 fn top_ends_when_its_reader_has_gone() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let mut top = home.command(&["top", "--json", "-n", "100000", "--every", "100ms"]);
     let mut top = top.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     top.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
@@ -212,10 +213,10 @@ fn top_ends_when_its_reader_has_gone() {
 #[test]
 fn top_marks_last_view_as_stale_when_cluster_stops_answering() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let mut seat = Seat::at(home.command(&["top", "--every", "100ms"]));
     seat.read_until("MEMORY");
-    assert_eq!(home.grey(&["down"]).status, 0);
+    home.ok(&["down"]);
     seat.read_until("STALE");
     seat.read_until("default");
     seat.person.write_all(b"q").unwrap();

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::collector::Collector;
 use grey_testkit::metrics::{ask, scrape};
 use grey_testkit::{Home, finish, free_port, kill, wait_until};
@@ -137,7 +138,7 @@ fn run_of_a_schedule_has_the_span_of_its_job() {
         command.env("GREY_TRACES_ENDPOINT", collector.endpoint());
     });
     let create = ["schedule", "create", "report", "--cron", "@hourly", "--since", "2h", "--", "true"];
-    assert_eq!(telling.home.grey(&create).status, 0);
+    telling.home.ok(&create);
     wait_until("all is told", || ["attempt", "job"].iter().all(|name| !collector.named(name).is_empty()));
     let [attempt, job] = ["attempt", "job"].map(|name| collector.named(name).remove(0));
     assert_eq!((attempt.trace(), attempt.parent()), (job.trace(), job.id()));
@@ -151,7 +152,7 @@ fn standard_variables_export_over_http_and_keep_resource_attributes() {
         command.env("OTEL_EXPORTER_OTLP_ENDPOINT", collector.endpoint());
         command.env("OTEL_RESOURCE_ATTRIBUTES", "service.name=mine,deployment.environment=a%20test");
     });
-    assert_eq!(telling.home.grey(&["run", "--", "true"]).status, 0);
+    telling.home.ok(&["run", "--", "true"]);
     wait_until("the attempt is told", || !collector.named("attempt").is_empty());
     let attempt = collector.named("attempt").remove(0);
     for (key, value) in
@@ -209,7 +210,7 @@ fn node_works_and_stops_without_collector() {
         });
         // When: there is work to do.
         for _ in 0..5 {
-            assert_eq!(telling.home.grey(&["run", "--", "true"]).status, 0);
+            telling.home.ok(&["run", "--", "true"]);
         }
         if fails {
             wait_until("it is counted", || telling.spans("failed") > 5);
@@ -241,7 +242,7 @@ fn invalid_traces_endpoint_is_refused_and_none_disables_export() {
         command.env("OTEL_EXPORTER_OTLP_ENDPOINT", collector.endpoint());
         command.args(["--traces-endpoint", "none"]);
     });
-    assert_eq!(telling.home.grey(&["run", "--", "true"]).status, 0);
+    telling.home.ok(&["run", "--", "true"]);
     drop(telling.end());
     assert!(collector.told().is_empty());
 }
@@ -252,7 +253,7 @@ fn invalid_otel_endpoint_variable_does_not_prevent_start() {
         let telling = Telling::start(|command| {
             command.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint);
         });
-        assert_eq!(telling.home.grey(&["run", "--", "true"]).status, 0);
+        telling.home.ok(&["run", "--", "true"]);
         let (_, said) = telling.end();
         assert_eq!(said.matches("traces are off").count(), 1, "{said}");
         assert!(said.contains(endpoint) && said.contains("OTEL_EXPORTER_OTLP_ENDPOINT"), "{said}");

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, kill, processes_with, wait_until};
 use serde_json::Value;
 
@@ -17,14 +18,14 @@ fn submit(home: &Home, file: &Value) {
 }
 
 fn rows(home: &Home, arguments: &[&str]) -> Vec<Value> {
-    let arguments = [&["tenant", "usage", "--json"][..], arguments].concat();
+    let arguments = [&["tenant", "usage"][..], arguments].concat();
     home.json(&arguments)["rows"].as_array().unwrap().clone()
 }
 
 #[test]
 fn usage_is_summed_by_tenant_day_label_and_submitter() {
     let home = Home::new();
-    assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
+    home.ok(&["tenant", "create", "red"]);
     let job = |tenant: &str, project: &str, task: Value| serde_json::json!({ "version": 1, "tenant": tenant, "labels": { "project": project }, "task": [task] });
     let burn =
         serde_json::json!({ "command": ["sh", "-c", BURN], "count": 3, "cpu": "500m", "memory": "32MiB" });
@@ -100,7 +101,7 @@ fn bill_is_recomputed_from_signed_proofs_without_the_cluster() {
     let (bill, root) = (home.path("bill.jsonl"), home.path("root.json"));
     let (bill, root) = (bill.to_str().unwrap(), root.to_str().unwrap());
     fs::write(root, home.grey(&["cluster", "root"]).text).unwrap();
-    let usage = home.json(&["tenant", "usage", "--proofs", bill, "--json"]);
+    let usage = home.json(&["tenant", "usage", "--proofs", bill]);
     home.grey(&["down"]);
 
     let verified = home.grey(&["verify", "--root", root, bill, "--json"]);
@@ -131,8 +132,8 @@ fn bill_is_recomputed_from_signed_proofs_without_the_cluster() {
 #[test]
 fn fairness_shows_what_each_tenant_was_owed_and_got() {
     let home = Home::new();
-    assert_eq!(home.grey(&["tenant", "create", "red", "--weight", "2000"]).status, 0);
-    let status = home.json(&["cluster", "status", "--json"]);
+    home.ok(&["tenant", "create", "red", "--weight", "2000"]);
+    let status = home.json(&["cluster", "status"]);
     let cpu = format!("{}m", status["workers"][0]["cpu_millicores"]);
     // The tasks that wait have items, and no dependencies.
     for (tenant, key, array) in
@@ -142,16 +143,16 @@ fn fairness_shows_what_each_tenant_was_owed_and_got() {
         let path = home.path("long.json");
         fs::write(&path, serde_json::json!({ "version": 1, "tenant": tenant, "task": [task] }).to_string())
             .unwrap();
-        assert_eq!(home.grey(&["submit", "-q", path.to_str().unwrap()]).status, 0);
+        home.ok(&["submit", "-q", path.to_str().unwrap()]);
     }
     // Both ask for the whole machine, and one of them has it.
     wait_until("more than a second of the machine was used", || {
-        let report = home.json(&["tenant", "fairness", "--over", "1m", "--json"]);
+        let report = home.json(&["tenant", "fairness", "--over", "1m"]);
         let tenants = report["tenants"].as_array().unwrap();
         let sum = |field: &str| -> u64 { tenants.iter().filter_map(|tenant| tenant[field].as_u64()).sum() };
         tenants.len() == 2 && sum("got_cpu_ms") > 1_000 && sum("owed_cpu_ms") > 1_000
     });
-    let report = home.json(&["tenant", "fairness", "--over", "1m", "--json"]);
+    let report = home.json(&["tenant", "fairness", "--over", "1m"]);
     let shares: Vec<u64> = report["tenants"]
         .as_array()
         .unwrap()
@@ -165,10 +166,10 @@ fn fairness_shows_what_each_tenant_was_owed_and_got() {
     assert!(home.grey(&["tenant", "fairness"]).text.contains("Jain's index"));
     // A cancel takes nothing back. The job that waits goes first, so that it never runs.
     for job in ["j2", "j1"] {
-        assert_eq!(home.grey(&["job", "cancel", job]).status, 0);
+        home.ok(&["job", "cancel", job]);
         assert_eq!(home.grey(&["job", "wait", job]).status, 1);
     }
-    let later = home.json(&["tenant", "fairness", "--over", "10m", "--json"]);
+    let later = home.json(&["tenant", "fairness", "--over", "10m"]);
     for (tenant, field) in [(0, "got_cpu_ms"), (1, "owed_cpu_ms")] {
         let [before, after] =
             [&report, &later].map(|report| report["tenants"][tenant][field].as_u64().unwrap());
@@ -181,12 +182,12 @@ fn cancelled_task_counts_as_running_until_it_has_stopped() {
     let home = Home::new();
     let task = "command = ['sh', '-c', 'trap \"\" TERM; echo ready; sleep 600']\nstop_grace = '5m'";
     fs::write(home.path("job.toml"), format!("version = 1\n[[task]]\n{task}\n")).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
-    let running = || home.json(&["cluster", "status", "--json"])["workers"][0]["running"].clone();
+    home.ok(&["submit", "job.toml"]);
+    let running = || home.json(&["cluster", "status"])["workers"][0]["running"].clone();
     wait_until("it ignores signals", || {
         running() == 1 && home.grey(&["task", "logs", "t1"]).text == "ready\n"
     });
-    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    home.ok(&["job", "cancel", "j1"]);
     assert_eq!(running(), 1);
     assert!(home.grey(&["task", "explain", "t1"]).text.contains("still stopping"));
     for command in [&["job", "list"][..], &["job", "status", "j1"], &["top"]] {
@@ -195,7 +196,7 @@ fn cancelled_task_counts_as_running_until_it_has_stopped() {
     }
     assert!(home.grey(&["job", "delete", "j1"]).errors.contains("until its cancelled tasks have stopped"));
     wait_until("it has got something", || {
-        home.json(&["tenant", "fairness", "--json"])["tenants"][0]["got_cpu_ms"].as_u64() > Some(0)
+        home.json(&["tenant", "fairness"])["tenants"][0]["got_cpu_ms"].as_u64() > Some(0)
     });
 }
 
@@ -206,17 +207,17 @@ fn fairness_counts_a_loss_that_the_worker_reports_once() {
     let task = format!("command = ['sh', '-c', 'sleep 2; exec sleep {marker}']\ncpu = 0.1");
     let job = format!("version = 1\n[[task]]\n{task}\nretries = {{ infrastructure = 0 }}\n");
     fs::write(home.path("job.toml"), job).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     let sleepers = || processes_with(&format!("sleep\0{marker}"));
     wait_until("the task has run for 2 s", || sleepers().len() == 1);
     let status = fs::read_to_string(format!("/proc/{}/status", sleepers()[0])).unwrap();
     let guard = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap();
     kill(guard.trim().parse().unwrap(), "KILL");
     assert_eq!(home.grey(&["job", "wait", "j1"]).status, 1);
-    assert_eq!(home.json(&["task", "result", "t1", "--json"])["outcome"], "infrastructure");
-    let job = home.json(&["job", "status", "j1", "--json"]);
+    assert_eq!(home.json(&["task", "result", "t1"])["outcome"], "infrastructure");
+    let job = home.json(&["job", "status", "j1"]);
     let took_ms = job["ended_at_ms"].as_u64().unwrap() - job["created_at_ms"].as_u64().unwrap();
-    let owed_ms = home.json(&["tenant", "fairness", "--json"])["tenants"][0]["owed_cpu_ms"].as_u64().unwrap();
+    let owed_ms = home.json(&["tenant", "fairness"])["tenants"][0]["owed_cpu_ms"].as_u64().unwrap();
     assert!((1..took_ms * 15 / 100).contains(&owed_ms), "{owed_ms} ms of {took_ms} ms");
 }
 
@@ -225,7 +226,7 @@ fn fairness_says_that_nobody_got_what_was_owed() {
     let home = Home::queueing();
     let job = "version = 1\n[[task]]\ncommand = ['true']\nconstraints = { labels = { zone = 'x' } }\n";
     fs::write(home.path("job.toml"), job).unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     wait_until("the report says so", || {
         home.grey(&["tenant", "fairness"]).text.contains("no tenant got any")
     });
@@ -243,7 +244,7 @@ fn fairness_owes_nothing_to_a_job_that_waits_for_another_job() {
     submit(serde_json::json!({ "version": 1, "task": [task] }));
     submit(serde_json::json!({ "version": 1, "after": ["j1"], "task": [task] }));
     let times_ms = || {
-        let report = home.json(&["tenant", "fairness", "--over", "1m", "--json"]);
+        let report = home.json(&["tenant", "fairness", "--over", "1m"]);
         ["owed_cpu_ms", "got_cpu_ms"].map(|field| report["tenants"][0][field].as_u64().unwrap_or(0))
     };
     wait_until("the first job has run for 3 s", || times_ms()[1] > 300);
@@ -258,13 +259,13 @@ fn fairness_counts_the_failed_attempt_of_a_running_task_once() {
     let task = serde_json::json!({ "command": ["sh", "-c", script], "cpu": "100m", "retries": 1 });
     fs::write(home.path("job.json"), serde_json::json!({ "version": 1, "task": [task] }).to_string())
         .unwrap();
-    assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
+    home.ok(&["submit", "job.json"]);
     wait_until("the second attempt runs", || {
-        let status = home.json(&["task", "status", "t1", "--json"]);
+        let status = home.json(&["task", "status", "t1"]);
         status["attempt"] == 2 && status["running_ms"].is_u64()
     });
-    let created_ms = home.json(&["job", "status", "j1", "--json"])["created_at_ms"].as_u64().unwrap();
-    let report = home.json(&["tenant", "fairness", "--json"]);
+    let created_ms = home.json(&["job", "status", "j1"])["created_at_ms"].as_u64().unwrap();
+    let report = home.json(&["tenant", "fairness"]);
     let asked_ms = (report["until_ms"].as_u64().unwrap() - created_ms) / 10;
     assert!(report["tenants"][0]["owed_cpu_ms"].as_u64().unwrap() < asked_ms + 100, "{asked_ms}: {report}");
 }
@@ -272,7 +273,7 @@ fn fairness_counts_the_failed_attempt_of_a_running_task_once() {
 #[test]
 fn report_of_a_period_that_has_not_ended_ends_now() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let report: Value = home.get("/v1/usage?from_ms=0&until_ms=9000000000000").unwrap();
     assert!(
         report["until_ms"].as_u64() < Some(9_000_000_000_000) && report["rows"][0].is_object(),
@@ -283,8 +284,8 @@ fn report_of_a_period_that_has_not_ended_ends_now() {
 #[test]
 fn whatif_shows_what_another_weight_and_more_workers_change() {
     let home = Home::new();
-    assert_eq!(home.grey(&["tenant", "create", "red"]).status, 0);
-    let status = home.json(&["cluster", "status", "--json"]);
+    home.ok(&["tenant", "create", "red"]);
+    let status = home.json(&["cluster", "status"]);
     let (cpu, worker) =
         (status["workers"][0]["cpu_millicores"].clone(), status["workers"][0]["name"].clone());
     let worker = worker.as_str().unwrap();
@@ -296,10 +297,10 @@ fn whatif_shows_what_another_weight_and_more_workers_change() {
         let path = home.path("long.json");
         fs::write(&path, serde_json::json!({ "version": 1, "tenant": tenant, "task": [task] }).to_string())
             .unwrap();
-        assert_eq!(home.grey(&["submit", "-q", path.to_str().unwrap()]).status, 0);
+        home.ok(&["submit", "-q", path.to_str().unwrap()]);
     }
     let started = |arguments: &[&str]| -> Vec<[u64; 2]> {
-        let result = home.json(&[&["whatif", "--over", "20m", "--json"][..], arguments].concat());
+        let result = home.json(&[&["whatif", "--over", "20m"][..], arguments].concat());
         let of = |tenant: &Value| ["now", "then"].map(|when| tenant[when]["started"].as_u64().unwrap());
         result["tenants"].as_array().unwrap().iter().map(of).collect()
     };
@@ -314,7 +315,7 @@ fn whatif_shows_what_another_weight_and_more_workers_change() {
     assert!(without[0][1] + without[1][1] <= 1, "{without:?}");
     let wrong = home.grey(&["whatif", "--weight", "rde=5"]);
     assert!(wrong.errors.contains("did you mean `red`?"), "{}", wrong.errors);
-    assert_eq!(home.json(&["tenant", "show", "red", "--json"])["weight_milli"], 1000);
+    assert_eq!(home.json(&["tenant", "show", "red"])["weight_milli"], 1000);
 }
 
 #[test]
@@ -322,10 +323,10 @@ fn cancelled_tasks_that_waited_on_their_worker_do_not_count() {
     let home = Home::new();
     let job = serde_json::json!({ "version": 1, "task": [{ "command": ["sleep", "600"], "count": 1000 }] });
     fs::write(home.path("job.json"), job.to_string()).unwrap();
-    assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
+    home.ok(&["submit", "job.json"]);
     let mut running = Value::Null;
     wait_until("a task waits on its worker for the room of those that run", || {
-        let counts = home.json(&["job", "status", "j1", "--json"])["counts"].clone();
+        let counts = home.json(&["job", "status", "j1"])["counts"].clone();
         running = counts["running"].clone();
         let next = format!("t{}", running.as_u64().unwrap() + 1);
         running != 0 && home.grey(&["task", "status", &next]).text.contains("it is next on worker")
@@ -340,7 +341,7 @@ fn cancelled_tasks_that_waited_on_their_worker_do_not_count() {
 fn proofs_verify_under_any_name_and_with_blank_lines() {
     let home = Home::new();
     let proof = |task: &str| {
-        assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+        home.ok(&["run", "--", "true"]);
         home.grey(&["task", "proof", task]).text
     };
     let proofs = [proof("t1"), proof("t2")];

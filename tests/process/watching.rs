@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use grey_api::{JobCreated, JobStatus, TaskList};
+use grey_testkit::RunsGrey;
 use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, Ran, finish, kill, wait_until};
 use serde_json::json;
@@ -56,7 +57,7 @@ fn job_log_has_both_streams_of_every_task() {
 
 /// The same home, with a running cluster.
 fn home_with_cluster(home: &Home) -> &Home {
-    assert_eq!(home.grey(&["run", "-q", "--", "true"]).status, 0);
+    home.ok(&["run", "-q", "--", "true"]);
     home
 }
 
@@ -68,7 +69,7 @@ fn interrupted_wait_leaves_job_alone_and_writes_no_report() {
     let arguments = ["submit", "job.toml", "--wait", "--results", "results", "--junit", "report.xml"];
     let mut command = home.command(&arguments);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let job = || home.json(&["job", "list", "--json"])["jobs"][0].clone();
+    let job = || home.json(&["job", "list"])["jobs"][0].clone();
     wait_until("the task runs", || job()["counts"]["running"] == 1);
     kill(i32::try_from(child.id()).unwrap(), "INT");
     let ran = finish(child);
@@ -76,7 +77,7 @@ fn interrupted_wait_leaves_job_alone_and_writes_no_report() {
     assert!(ran.errors.contains("j2 continues: `grey job wait j2`, `grey job cancel j2`"), "{}", ran.errors);
     assert!(!home.path("report.xml").exists() && !home.path("results").exists());
     assert_eq!(job()["state"], "active");
-    assert_eq!(home.grey(&["cancel", "j2"]).status, 0);
+    home.ok(&["cancel", "j2"]);
 }
 
 #[test]
@@ -159,7 +160,7 @@ fn run_and_saved_results_say_that_a_cancelled_task_still_stops() {
     let mut run = run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut begun = [0; 6];
     run.stdout.as_mut().unwrap().read_exact(&mut begun).unwrap();
-    assert_eq!(home.grey(&["job", "cancel", "j1"]).status, 0);
+    home.ok(&["job", "cancel", "j1"]);
     let mut notes = BufReader::new(run.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
     assert!(notes.any(|note| note.contains("t1 is cancelled, and has until the end of its `stop_grace`")));
     let saved = home.grey(&["job", "result", "j1", "--results", home.path("results").to_str().unwrap()]);
@@ -205,7 +206,7 @@ fn waiting_job_shows_its_reason_at_terminal_and_in_top() {
     let top = home.grey(&["top"]).text;
     let line = top.lines().find(|line| line.contains("far")).unwrap_or_else(|| panic!("{top}"));
     assert!(line.starts_with(&job) && line.ends_with("no worker has the label zone=moon"), "{top}");
-    assert_eq!(home.grey(&["cancel", &job]).status, 0);
+    home.ok(&["cancel", &job]);
 }
 
 #[test]
@@ -234,7 +235,7 @@ fn junit_report_has_stable_names_and_stderr_of_failures() {
 fn down_names_the_retries_that_running_tasks_need() {
     let home = Home::new();
     std::fs::write(home.path("job.toml"), "version = 1\n[[task]]\ncommand = ['sleep', '600']\n").unwrap();
-    assert_eq!(home.grey(&["submit", "job.toml"]).status, 0);
+    home.ok(&["submit", "job.toml"]);
     assert!(home.grey(&["job", "timeout", "j1", "20m"]).text.contains("may run for 20 min from"));
     let said = home.grey(&["down"]).errors;
     assert!(
@@ -303,7 +304,7 @@ fn wait_for_a_job_survives_a_crash_of_the_cluster() {
         !home.grey(&["task", "list", "--state", "running", "-o", "name"]).text.is_empty()
     });
     home.kill_9();
-    assert_eq!(home.grey(&["job", "list"]).status, 0);
+    home.ok(&["job", "list"]);
     let waited = finish(waiting);
     assert_eq!(waited.status, 0, "{}", waited.errors);
 }

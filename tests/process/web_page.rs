@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use grey_api::{Identity, JobList, JobStages, TaskList, TaskStatus};
+use grey_testkit::RunsGrey;
 use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, wait_until};
 use serde_json::json;
@@ -26,7 +27,7 @@ const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\nSec-Fetch
 
 /// The address of the web page, and the header with a session's cookie.
 fn logged_in(home: &Home) -> (String, String) {
-    let page = home.json(&["ui", "--json"]);
+    let page = home.json(&["ui"]);
     let address = page["address"].as_str().unwrap();
     let token = page["link"].as_str().unwrap().split_once('#').unwrap().1;
     let entered = answered(address, "POST /ui/login", FORM, &format!("token={token}"));
@@ -37,8 +38,8 @@ fn logged_in(home: &Home) -> (String, String) {
 #[test]
 fn local_cluster_serves_page_after_ui_and_keeps_its_address() {
     let home = Home::new();
-    let page = home.json(&["ui", "--json"]);
-    assert_eq!(home.json(&["ui", "--json"]), page, "the second call finds the same address");
+    let page = home.json(&["ui"]);
+    assert_eq!(home.json(&["ui"]), page, "the second call finds the same address");
     let address = page["address"].as_str().unwrap();
     let (login, token) = page["link"].as_str().unwrap().split_once('#').unwrap();
     assert_eq!(login, format!("{address}/ui/login"));
@@ -69,8 +70,8 @@ fn local_cluster_serves_page_after_ui_and_keeps_its_address() {
 fn job_page_lists_files_without_directory_marks_and_the_command_for_all_of_them() {
     let home = Home::new();
     let script = r#"mkdir -p "$GREY_OUT/kept/empty"; date > "$GREY_OUT/kept/now.txt""#;
-    assert_eq!(home.grey(&["run", "--out", "kept", "--", "sh", "-c", script]).status, 0);
-    let result = home.json(&["task", "result", "t1", "--json"]).to_string();
+    home.ok(&["run", "--out", "kept", "--", "sh", "-c", script]);
+    let result = home.json(&["task", "result", "t1"]).to_string();
     assert!(result.contains(grey_proof::DIRECTORY_MARK), "{result}");
     let (address, cookie) = logged_in(&home);
     let [job, task] = ["GET /ui/jobs/j1", "GET /ui/tasks/t1"].map(|get| answered(&address, get, &cookie, ""));
@@ -89,9 +90,9 @@ fn api_has_stages_resources_identity_and_search() {
         { "name": "third", "after": ["second"], "command": ["true"] },
     ]});
     std::fs::write(home.path("job.json"), job.to_string()).unwrap();
-    home.json(&["submit", "job.json", "--json"]);
+    home.json(&["submit", "job.json"]);
     home.grey(&["run", "--quiet", "--", "true"]);
-    wait_until("the job has ended", || home.json(&["job", "status", "j1", "--json"])["ended"] == true);
+    wait_until("the job has ended", || home.json(&["job", "status", "j1"])["ended"] == true);
     let stages: JobStages = home.get("/v1/jobs/j1/stages").unwrap();
     let found: Vec<(&str, &str, Option<u64>)> = stages
         .stages
@@ -170,7 +171,7 @@ fn list_of_tasks_with_many_files_ends_at_a_size_and_their_page_is_shown() {
 #[test]
 fn resources_of_a_task_have_its_whole_sandbox_level() {
     let home = Home::queueing();
-    assert_eq!(home.grey(&["run", "--", "true"]).status, 0);
+    home.ok(&["run", "--", "true"]);
     let task = json!({ "command": ["true"], "constraints": { "sandbox": "full" } });
     home.post::<serde_json::Value>("/v1/tasks", "application/json", task.to_string(), None).unwrap();
     assert_eq!(home.get::<TaskStatus>("/v1/tasks/t2").unwrap().resources.unwrap().sandbox, "full");
@@ -182,7 +183,7 @@ fn pages_chart_the_use_of_a_task_the_progress_of_a_job_and_the_load_of_the_clust
     let task =
         json!({ "command": ["sh", "-c", "exec sleep $((GREY_INDEX * 600 + 1))"], "count": 2, "cpu": "100m" });
     std::fs::write(home.path("job.json"), json!({ "version": 1, "task": [task] }).to_string()).unwrap();
-    assert_eq!(home.grey(&["submit", "job.json"]).status, 0);
+    home.ok(&["submit", "job.json"]);
     let (address, cookie) = logged_in(&home);
     for (page, charts) in [("tasks/t2", 3), ("jobs/j1", 1), ("cluster", 2)] {
         grey_testkit::wait_until(&format!("{page} has its charts"), || {
@@ -200,7 +201,9 @@ fn pages_show_items_cache_hits_and_the_sources_of_inputs() {
     });
     let take = json!({ "inputs": [{ "from": "make", "to": "in" }], "command": ["true"] });
     std::fs::write(home.path("job.json"), json!({ "version": 1, "task": [make, take] }).to_string()).unwrap();
-    (0..2).for_each(|_| assert_eq!(home.grey(&["submit", "job.json", "--cache", "--wait"]).status, 0));
+    for _ in 0..2 {
+        home.ok(&["submit", "job.json", "--cache", "--wait"]);
+    }
     let (address, session) = logged_in(&home);
     for (page, parts) in [
         ("jobs/j2", &["2 tasks from the cache"][..]),
@@ -233,7 +236,7 @@ fn jobs_with_one_name_and_group_share_a_row_that_leads_to_each() {
 #[test]
 fn lists_show_and_find_the_command_of_a_job_without_a_name() {
     let home = Home::new();
-    assert_eq!(home.grey(&["run", "--", "echo", "two\nlines", &"ä".repeat(300)]).status, 0);
+    home.ok(&["run", "--", "echo", "two\nlines", &"ä".repeat(300)]);
     let task = json!({ "command": ["sleep", "{}"], "first_item": 600, "placeholders": true });
     home.post::<serde_json::Value>("/v1/tasks", "application/json", task.to_string(), None).unwrap();
     let jobs = home.get::<JobList>("/v1/jobs").unwrap().jobs;
@@ -301,7 +304,7 @@ fn timeline_has_the_attempts_of_its_job_only_and_counts_cache_hits() {
         Vec::from_iter(spans.iter().map(|span| format!("{} {}", span.name, span.state))).join(", ")
     };
     for job in ["j1", "j2"] {
-        home.json(&["submit", "job.json", "--json"]);
+        home.json(&["submit", "job.json"]);
         wait_until("the last task runs", || spans(job).ends_with("check failed, train running"));
         home.grey(&["job", "cancel", job]);
         home.grey(&["job", "wait", job]);

@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::receiver::{Receiver, SECRET};
 use grey_testkit::{Home, Ran, wait_until};
 use serde_json::Value;
@@ -23,7 +24,7 @@ fn allowing(hosts: &str) -> Home {
 }
 
 fn webhook(home: &Home, job: &str) -> Value {
-    home.json(&["job", "status", job, "--json"])["webhook"].clone()
+    home.json(&["job", "status", job])["webhook"].clone()
 }
 
 fn wait_for(home: &Home, job: &str, state: &str) -> Value {
@@ -60,7 +61,7 @@ fn signed_webhook_comes_at_the_end_of_a_job_and_again_after_errors() {
     std::fs::write(home.path("job.toml"), file).unwrap();
     assert_eq!(home.grey(&["submit", "job.toml", "--wait"]).status, 1);
     wait_for(&home, "j3", "delivered");
-    assert_eq!(home.grey(&["job", "rerun", "j3"]).status, 0);
+    home.ok(&["job", "rerun", "j3"]);
     wait_for(&home, "j4", "delivered");
     let received = receiver.received();
     assert_eq!(received.len(), 5);
@@ -72,7 +73,7 @@ fn signed_webhook_comes_at_the_end_of_a_job_and_again_after_errors() {
 fn chat_gets_a_sentence_without_a_signing_secret() {
     let receiver = Receiver::new(0, &[]);
     let home = allowing(&format!("http://127.0.0.1:{}", receiver.port()));
-    assert_eq!(home.grey(&["secret", "remove", "WEBHOOK_SECRET"]).status, 0);
+    home.ok(&["secret", "remove", "WEBHOOK_SECRET"]);
     let url = format!("http://127.0.0.1:{}/chat", receiver.port());
     let ran = home.grey(&["run", "--name", "<!channel>", "--notify", &url, "--", "true"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
@@ -123,7 +124,7 @@ fn name_that_leads_to_this_machine_needs_the_address_in_the_list() {
     let port = receiver.port();
     let url = format!("http://localhost:{port}/");
     let home = allowing(&format!("http://localhost:{port}"));
-    assert_eq!(home.grey(&["run", "--notify", &url, "--", "true"]).status, 0);
+    home.ok(&["run", "--notify", &url, "--", "true"]);
     wait_until("the address is refused", || {
         webhook(&home, "j2")["error"]
             .as_str()
@@ -143,10 +144,10 @@ fn silent_receiver_delays_no_other_and_a_killed_cluster_sends_the_rest() {
     let home = allowing(&hosts);
     for _ in 0..20 {
         let dead = format!("http://127.0.0.2:{dead}/");
-        assert_eq!(home.grey(&["run", "-q", "--notify", &dead, "--", "true"]).status, 0);
+        home.ok(&["run", "-q", "--notify", &dead, "--", "true"]);
     }
     let url = format!("http://127.0.0.1:{live}/");
-    assert_eq!(home.grey(&["run", "-q", "--notify", &url, "--", "true"]).status, 0);
+    home.ok(&["run", "-q", "--notify", &url, "--", "true"]);
     wait_until("the other receiver gets its request", || receiver.received().len() == 1);
     assert_eq!(webhook(&home, "j21")["state"], "pending");
     home.kill_9();
@@ -168,8 +169,8 @@ fn idle_local_cluster_ends_only_after_the_retries_of_its_webhook() {
     let receiver = Receiver::new(0, &[500, 500, 200]);
     let address = format!("http://127.0.0.1:{}", receiver.port());
     let home = allowing(&address);
-    assert_eq!(home.grey(&["run", "--notify", &address, "--", "true"]).status, 0);
-    assert_eq!(home.grey(&["down"]).status, 0);
+    home.ok(&["run", "--notify", &address, "--", "true"]);
+    home.ok(&["down"]);
     let mut local = home.command(&["__local", "--idle-exit-ms", "1"]);
     let ended = Ran::of(local.env("GREY_WEBHOOK_ALLOW", &address).output().unwrap());
     assert_eq!((ended.status, receiver.received().len()), (0, 3), "{}", ended.errors);

@@ -5,6 +5,7 @@ use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::image::image;
 use grey_testkit::terminal::Terminal;
 use grey_testkit::user::User;
@@ -47,11 +48,11 @@ fn attach_fetches_once_into_the_directory_of_the_run_and_spares_edits() {
 #[test]
 fn interrupted_attach_leaves_the_task_running() {
     let home = Home::new();
-    assert_eq!(home.json(&["run", "--json", "-d", "sh", "-c", "echo begun; sleep 300"])["task"], "t1");
+    assert_eq!(home.json(&["run", "-d", "sh", "-c", "echo begun; sleep 300"])["task"], "t1");
     let mut terminal = Terminal::with(home.command(&["attach"]));
     terminal.read_until("begun");
     // Output comes straight from the worker, so it can arrive before the report of the start.
-    let state = || home.json(&["task", "status", "t1", "--json"])["state"].clone();
+    let state = || home.json(&["task", "status", "t1"])["state"].clone();
     wait_until("the start is reported", || state() == "running");
     kill(terminal.process_id(), "INT");
     assert_eq!(terminal.finish().status, 130);
@@ -126,16 +127,15 @@ fn files_are_listed_and_copied_with_the_rights_of_the_task() {
         assert_eq!(machine.run(&["-d", "--image", "image.tar", "--project", "project"], script).text, "t2\n");
         wait_until("the files exist", || machine.grey(&["logs", "t2"]).text.contains("ready"));
 
-        let listed: Vec<Value> =
-            serde_json::from_str(&machine.text(&["task", "ls", "t2", "--json"])).unwrap();
+        let listed: Vec<Value> = serde_json::from_str(&machine.ok(&["task", "ls", "t2", "--json"])).unwrap();
         let kinds = Value::from_iter(listed.iter().map(|entry| json!([entry["name"], entry["kind"]])));
         assert_eq!(kinds, json!([["a b", "file"], ["deep", "directory"], ["link", "symlink"]]));
         assert_eq!(listed[0]["size_bytes"], 300_000);
 
-        machine.text(&["task", "cp", "t2:.", "copy"]);
-        machine.text(&["task", "cp", "t2:$GREY_OUT/o", "copy"]);
-        machine.text(&["task", "cp", "t2:link", "renamed"]);
-        machine.text(&["task", "cp", "t2:/proc/self/cmdline"]);
+        machine.ok(&["task", "cp", "t2:.", "copy"]);
+        machine.ok(&["task", "cp", "t2:$GREY_OUT/o", "copy"]);
+        machine.ok(&["task", "cp", "t2:link", "renamed"]);
+        machine.ok(&["task", "cp", "t2:/proc/self/cmdline"]);
         assert_eq!(read(machine.path("copy/a b")).unwrap(), vec![0; 300_000]);
         assert_eq!(read_link(machine.path("copy/link")).unwrap(), Path::new("deep/file"));
         for (name, text) in
@@ -145,7 +145,7 @@ fn files_are_listed_and_copied_with_the_rights_of_the_task() {
         }
         let ran = machine.grey(&["task", "cp", &format!("t2:{}", outside.display()), "copy"]);
         assert!(ran.status == 1 && ran.errors.contains("No such file"), "{ran:?}");
-        machine.text(&["cancel", "t2"]);
+        machine.ok(&["cancel", "t2"]);
         assert!(machine.grey(&["task", "ls", "t2"]).errors.contains("grey task result t2"));
     });
 }

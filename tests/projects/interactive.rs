@@ -2,6 +2,7 @@
 
 use std::fs::{create_dir, read_to_string, write};
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::terminal::Terminal;
 use grey_testkit::{Home, wait_until};
@@ -39,7 +40,7 @@ fn shell_has_a_size_and_job_control_and_brings_back_files_and_status() {
     assert!(screen.contains("\n20000\r"));
     assert!(terminal.echoes_after_end(7));
     assert_eq!(read_to_string(home.path("project/notes")).unwrap(), "sent\n130\n");
-    let status = home.json(&["task", "status", "t1", "--json"]);
+    let status = home.json(&["task", "status", "t1"]);
     assert_eq!((&status["attempt"], &status["result"]["entered"]), (&1.into(), &true.into()));
     assert_eq!(status["resources"]["timeout_ms"], 8 * 3_600_000);
 }
@@ -57,7 +58,7 @@ fn shell_outlives_its_terminal_and_a_cancel_keeps_its_files() {
     assert!(second.echoes_after_end(130));
     third.read_until("t1 work");
     ask(&mut third, "echo $kept >notes; echo is$kept\r", "is41");
-    assert_eq!(home.grey(&["cancel", "t1"]).status, 0);
+    home.ok(&["cancel", "t1"]);
     assert!(third.echoes_after_end(130));
     assert_eq!(read_to_string(home.path("project/notes")).unwrap(), "41\n");
 }
@@ -109,9 +110,9 @@ fn terminal_that_cannot_work_leaves_no_task_running() {
         assert_eq!(Terminal::with(home.command(&["shell", option])).finish().status, 2, "{option}");
     }
     assert_eq!(Terminal::with(home.command(&["run", "-it", "no-such-program"])).finish().status, 127);
-    assert_eq!(home.grey(&["cluster", "entering", "forbid"]).status, 0);
+    home.ok(&["cluster", "entering", "forbid"]);
     let mut terminal = Terminal::with(home.command(&["shell"]));
     terminal.read_until("cannot be entered");
     assert_eq!(terminal.finish().status, 125);
-    assert_eq!(home.json(&["task", "status", "t2", "--json"])["state"], "cancelled");
+    assert_eq!(home.json(&["task", "status", "t2"])["state"], "cancelled");
 }

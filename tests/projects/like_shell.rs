@@ -2,6 +2,7 @@
 
 use std::fs::read_to_string;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::author::Author;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::user::{User, assert_has};

@@ -5,6 +5,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, require, wait_until};
 
 fn write(path: &Path, content: impl AsRef<[u8]>) {

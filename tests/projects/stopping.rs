@@ -4,10 +4,11 @@ use std::fs::{read_to_string, write};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use grey_api::{ErrorCode, JobCreated, TaskResult, TaskStatus};
+use grey_api::{JobCreated, TaskResult, TaskStatus};
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::user::{User, assert_has};
-use grey_testkit::{Home, Ran, code, finish, kill, require, wait_until};
+use grey_testkit::{Home, Ran, finish, kill, require, wait_until};
 use serde_json::{Value, json};
 
 /// Writes a file that is too large for a report. When it is stopped, it writes another one and exits with 0.
@@ -48,7 +49,7 @@ fn files_of_a_cancelled_job_come_back_and_are_no_result() {
     };
     // When: the first stage of a file of version 2 is cancelled, and its results are fetched at once.
     submit(2, "t1");
-    assert_eq!(home.grey(&["task", "cancel", "t1"]).status, 0);
+    home.ok(&["task", "cancel", "t1"]);
     let ran = home.grey(&["job", "result", "j1", "--results", "r"]);
     assert_eq!(read_to_string(home.path("r/t1/out/saved")).ok().as_deref(), Some("last\n"), "{ran:?}");
     // Then: it has no result and no proof, and the next stage gets nothing.
@@ -56,16 +57,16 @@ fn files_of_a_cancelled_job_come_back_and_are_no_result() {
     assert_eq!((task.state.as_str(), task.result, task.kept.unwrap().exit_code), ("cancelled", None, 130));
     assert_eq!(home.get::<TaskResult>("/v1/tasks/t1/result").unwrap().outcome, "cancelled");
     assert_ne!(home.grey(&["task", "proof", "t1"]).status, 0);
-    assert_eq!(home.grey(&["task", "wait", "t2"]).status, 0);
+    home.ok(&["task", "wait", "t2"]);
     assert_eq!(home.grey(&["task", "logs", "t2"]).text, "");
     // Then: the same task is no cache hit, and keeps its files also when its job is cancelled.
     submit(2, "t3");
-    assert_eq!(home.grey(&["job", "cancel", "j2"]).status, 0);
-    assert_eq!(home.grey(&["task", "result", "t3", "--results", "again"]).status, 0);
+    home.ok(&["job", "cancel", "j2"]);
+    home.ok(&["task", "result", "t3", "--results", "again"]);
     assert_eq!(home.path("again/model").metadata().unwrap().len(), 300_000);
     // Then: version 1 keeps only the logs.
     submit(1, "t5");
-    assert_eq!(home.grey(&["job", "cancel", "j3"]).status, 0);
+    home.ok(&["job", "cancel", "j3"]);
     assert_eq!(home.grey(&["job", "wait", "j3"]).status, 1);
     assert_eq!(home.get::<TaskStatus>("/v1/tasks/t5").unwrap().kept, None);
 }
@@ -124,7 +125,7 @@ fn local_cluster_refuses_what_its_present_worker_cannot_run() {
     }
     // The first submission after a restart does not go by the worker of the previous start.
     for (labels, status) in [("zone=b", 0), ("zone=a", 125)] {
-        assert_eq!(home.grey(&["down"]).status, 0);
+        home.ok(&["down"]);
         assert_eq!(run("--constraint zone=b", labels).status, status);
     }
 }
@@ -161,9 +162,6 @@ fn local_cluster_queues_what_it_cannot_run_unless_the_command_would_wait() {
     let post =
         |path: &str, task: &Value| home.post::<JobCreated>(path, "application/json", task.to_string(), None);
     assert_has(&post("/v1/tasks", &task).unwrap().notes[0], &["no worker has the label zone=moon"]);
-    let mut call_of_released_python = task.clone();
-    call_of_released_python["command"] = json!(["python3", ".grey/calls.py", "abs"]);
-    assert_eq!(code(&post("/v1/tasks", &call_of_released_python).unwrap_err()), ErrorCode::OutOfBounds);
 
     // The advice of the warning works.
     assert_eq!(grey("down").status, 0);

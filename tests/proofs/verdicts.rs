@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran};
 use serde::Deserialize;
 use serde_json::Value;

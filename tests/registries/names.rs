@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::image::{add, programs};
 use grey_testkit::registry::{LOGIN, TestRegistry};
@@ -53,8 +54,7 @@ fn image_is_pulled_with_dockers_login_pinned_and_shares_its_layers() {
     push("second");
     let second = run(&name);
     assert!(second.text == "second" && second.errors.contains(" KiB\n"), "{second:?}");
-    let stored =
-        cluster.json(&["tenant", "show", "default"]).unwrap()["stored"]["inputs_bytes"].as_u64().unwrap();
+    let stored = cluster.json(&["tenant", "show", "default"])["stored"]["inputs_bytes"].as_u64().unwrap();
     assert!((1..30_000).contains(&(stored - base.len() as u64)), "{stored}");
     let pinned = run(&format!("{host}/team/app@{digest}"));
     assert!(pinned.text == "first" && !pinned.errors.contains("sent"), "{pinned:?}");

@@ -1,6 +1,7 @@
 //! Pulls from a real registry, through a proxy that counts requests and misbehaves.
 
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::registry::TestRegistry;
 use grey_testkit::user::assert_has;
 use grey_testkit::{Home, Ran};

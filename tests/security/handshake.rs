@@ -3,6 +3,7 @@
 use grey_attest::{PlatformOffer, encode_platform};
 use grey_core::{NodeRole, Tier};
 use grey_proof::{Digest, SigningKey};
+use grey_testkit::RunsGrey;
 use grey_testkit::channel::connect_to_join;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{runtime, wait_until};
@@ -147,7 +148,7 @@ fn worker_renews_only_its_own_identity_and_only_until_it_is_blocked() {
     node.is_refused(RejectCode::NotBound, "evidence", |node| {
         (node.identity, node.hello.public_key) = (None, other.hello.public_key);
     });
-    assert_eq!(cluster.grey(&["node", "block", "w1"]).status, 0);
+    cluster.ok(&["node", "block", "w1"]);
     node.is_refused(RejectCode::Token, "used up", |node| node.identity = None);
     let token = Applicant::new(&cluster, "w1").hello.token;
     node.is_refused(RejectCode::Refused, "already belongs", |node| {

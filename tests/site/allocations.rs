@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use grey_testkit::shell::with_slurm_commands;
 use grey_testkit::terminal::Terminal;
 

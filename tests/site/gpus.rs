@@ -3,6 +3,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, missing};
 use serde_json::{Value, json};
 

@@ -1,6 +1,7 @@
 //! Tasks that share a machine.
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 
 #[test]
 fn files_that_are_named_after_a_process_id_stay_apart() {

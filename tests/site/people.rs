@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use grey_api::{Client, ClientError, JobRequest, TaskRequest, UnprovedRequest, calls};
+use grey_testkit::RunsGrey;
 use grey_testkit::accounts::{ADA, BOB, LAB, Person, Site};
 use grey_testkit::{Ran, runtime, wait_until};
 use serde_json::Value;
@@ -37,7 +38,7 @@ fn submit(site: &Site, person: Person, task: TaskRequest, key: Option<&str>) -> 
 }
 
 fn status(site: &Site, kind: &str, id: &str) -> Value {
-    site.cluster.json(&[kind, "status", id]).unwrap()
+    site.cluster.json(&[kind, "status", id])
 }
 
 #[test]

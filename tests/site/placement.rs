@@ -1,5 +1,6 @@
 //! Tasks and gangs that choose their workers, and partitions.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Home, Ran, wait_until};
 
@@ -42,8 +43,7 @@ fn tasks_run_on_the_workers_and_within_the_limits_that_they_name() {
         let variable = if names.contains(',') { "GREY_GANG_NAMES" } else { "GREY_WORKER" };
         assert_eq!(grey(&format!("run {flags} -- printenv {variable}")), names, "{flags}");
     }
-    let timeout_ms =
-        |task| cluster.json(&["task", "status", task]).unwrap()["resources"]["timeout_ms"].clone();
+    let timeout_ms = |task| cluster.json(&["task", "status", task])["resources"]["timeout_ms"].clone();
     assert_eq!(timeout_ms("t1"), 300_000);
 
     grey("partition set short --labels rack=x --max-timeout 10m --default");

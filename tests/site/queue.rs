@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use grey_testkit::RunsGrey;
 use grey_testkit::accounts::{ADA, BOB, LAB, Site};
 use grey_testkit::shell::with_slurm_commands;
 use grey_testkit::user::assert_has;

@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::process::Command;
 
 use grey_api::TaskRequest;
+use grey_testkit::RunsGrey;
 use grey_testkit::accounts::{ADA, BOB, LAB, Person, Site};
 use grey_testkit::machine::within;
 use grey_testkit::{Ran, grey_binary, runtime, wait_until};

@@ -1,5 +1,6 @@
 //! The commit of a job: its labels, the warning at the export, and the check against a clone.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::user::{User, assert_has};
 use grey_testkit::{Home, require};
 

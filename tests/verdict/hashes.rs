@@ -2,6 +2,7 @@
 //! has the hash of the first.
 
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::author::Author;
 use grey_testkit::package_index::{PackageIndex, Wheel, uv};
 use grey_testkit::user::{User, assert_has};

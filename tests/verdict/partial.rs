@@ -1,6 +1,7 @@
 //! Honest bundles that show less than everything, and files that are no bundles of any job.
 
 use grey_testkit::Home;
+use grey_testkit::RunsGrey;
 use grey_testkit::user::{User, assert_has};
 
 use super::EXPORT;

@@ -1,5 +1,6 @@
 //! Verdicts of re-executions in the proofs and bundles of a cluster. The shared cases change their lines.
 
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::user::{User, assert_has};
 use grey_testkit::wait_until;
@@ -43,7 +44,7 @@ fn verdicts_count_owners_for_a_result_and_its_cache_hits_also_after_a_restart() 
     cluster.runs(&format!("grey task verify {hit} --workers 2 --wait"));
     cluster.kill_9("s1");
     cluster.start_server("s1");
-    wait_until("the server answers", || cluster.json(&["task", "status", &hit]).is_some());
+    wait_until("the server answers", || cluster.try_json(&["task", "status", &hit]).is_some());
     let report = cluster.reads(&bundled(&origin, "--reproduced 2 --json"));
     let lists = ["owners", "reproduced_by"].map(|name| report["steps"][0][name].as_array().unwrap());
     let mut owners: Vec<_> = lists.into_iter().flatten().map(|owner| owner.as_str().unwrap()).collect();

@@ -3,6 +3,7 @@
 use bazel_remote_apis::build::bazel::remote::execution::v2::capabilities_client::CapabilitiesClient;
 
 use super::*;
+use grey_testkit::RunsGrey;
 
 #[tokio::test]
 async fn long_command_gets_each_argument_and_an_empty_input() {
@@ -68,7 +69,7 @@ async fn cache_reader_gets_the_hits_of_its_instance_and_writes_nothing() {
             ..Client::of(&dev)
         }
     });
-    dev.home.json(&["tenant", "cache", "default", "--unproved", "true", "--json"]);
+    dev.home.json(&["tenant", "cache", "default", "--unproved", "true"]);
     let (action, other) =
         (writer.plain("mkdir d; seq 3 | tee d/f", &["d"]).await, writer.plain("true", &[]).await);
     let name = writer.start(&action).await.unwrap().message().await.unwrap().unwrap().name;

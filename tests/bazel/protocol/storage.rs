@@ -1,16 +1,17 @@
 //! Builds under a storage quota, and the files of deleted actions.
 
 use super::*;
+use grey_testkit::RunsGrey;
 
 /// A submitter of the new tenant `bio`.
 fn limited(dev: &Dev, quota: &str) -> Client {
-    dev.home.json(&["tenant", "create", "bio", "--max-storage", quota, "--json"]);
+    dev.home.json(&["tenant", "create", "bio", "--max-storage", quota]);
     let token = dev.home.grey(&["token", "create", "bio", "--role", "submitter", "-t", "bio"]).text;
     Client { token: token.trim().to_owned(), ..Client::of(dev) }
 }
 
 fn stored(dev: &Dev, kind: &str) -> u64 {
-    dev.home.json(&["tenant", "show", "bio", "--json"])["stored"][kind].as_u64().unwrap()
+    dev.home.json(&["tenant", "show", "bio"])["stored"][kind].as_u64().unwrap()
 }
 
 fn resource(digest: &Digest) -> String {
@@ -92,7 +93,7 @@ async fn no_call_returns_the_files_of_a_deleted_action() {
         {
             files.push(client.get(digest).await.unwrap());
         }
-        dev.home.json(&["job", "delete", job, "--json"]);
+        dev.home.json(&["job", "delete", job]);
         assert_eq!(client.cached(&action).await, Err(Code::NotFound));
         for file in &files {
             let read =

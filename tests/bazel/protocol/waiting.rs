@@ -1,6 +1,7 @@
 //! Actions without a client, and actions without a worker.
 
 use grey_api::{JobRequest, calls};
+use grey_testkit::RunsGrey;
 use serde_json::{from_value, json};
 
 use super::*;
@@ -64,7 +65,7 @@ async fn action_without_a_worker_fails_with_the_reason_unless_a_pool_suits_it() 
         status.code == Code::FailedPrecondition as i32 && status.message.contains("nowhere"),
         "{status:?}"
     );
-    let [scaled, hopeless] = ["j1", "j2"].map(|job| cluster.json(&["job", "status", job]).unwrap());
+    let [scaled, hopeless] = ["j1", "j2"].map(|job| cluster.json(&["job", "status", job]));
     assert!(scaled["state"] != "cancelled" && hopeless["state"] == "cancelled");
     assert_eq!(scaled["labels"][JobRequest::CLIENT_TIMEOUT_LABEL], "30s");
     // At this code, a client that comes back to a cancelled action sends it again.

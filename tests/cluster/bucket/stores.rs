@@ -2,6 +2,7 @@
 
 use grey_api::{BlobRequest, calls};
 use grey_proof::Digest;
+use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::metrics::scrape;
 use grey_testkit::{Ran, free_port, runtime, wait_until};
@@ -48,7 +49,7 @@ fn prepared(state: State, more: &[(&'static str, String)]) -> (TestCluster, Mock
 
 /// The conditions of the bucket, each with its detail.
 fn findings(cluster: &TestCluster) -> String {
-    let status = cluster.json(&["cluster", "status"]).unwrap();
+    let status = cluster.json(&["cluster", "status"]);
     let all = status["health"]["findings"].as_array().into_iter().flatten();
     all.map(ToString::to_string).filter(|finding| finding.contains("\"bucket_")).collect()
 }
@@ -238,9 +239,7 @@ fn transfers_of_a_worker_continue_after_an_outage() {
         let mut state = store.state();
         (state.refusals, state.fails_at) = (Vec::new(), next);
     }
-    wait_until("the task has completed", || {
-        cluster.json(&["task", "status", "t1"]).unwrap()["state"] == "completed"
-    });
+    wait_until("the task has completed", || cluster.json(&["task", "status", "t1"])["state"] == "completed");
     assert_eq!([".34000000.0 signed", ".34000001.0 signed"].map(|part| store.requests_with(part)), [1, 1]);
     assert!(!cluster.said("w1").contains("a server relays"));
 }

@@ -1,6 +1,7 @@
 //! Logins that fail halfway, because of the browser, the provider or the configuration.
 
 use grey_api::LoginRequest;
+use grey_testkit::RunsGrey;
 use grey_testkit::provider::{Key, Provider, forged};
 use grey_testkit::runtime;
 use serde_json::{Value, json};

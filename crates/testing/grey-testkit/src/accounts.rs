@@ -6,6 +6,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::RunsGrey;
 use crate::cluster::TestCluster;
 use crate::machine::within;
 use crate::{Ran, grey_binary, require, wait_until};

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use crate::RunsGrey;
 use crate::{Home, Ran, grey_binary};
 
 /// A user at a shell, in the directory `app`.

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
+use crate::RunsGrey;
 use crate::home::{Home, kill};
 use crate::require::conda_program;
 use crate::shell::bash;

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::machine::{Clock, SmallDisk};
 use crate::network::Network;
+use crate::runs_grey::RunsGrey;
 use crate::switch::Switch;
 use crate::{
     EARLIER_VERSION, Home, Ran, STATE_MIB, WAITING, free_port, grey_binary, kill, missing, owner_of_socket,
@@ -248,10 +249,6 @@ impl TestCluster {
         cluster
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
-        self.home.path(name)
-    }
-
     pub fn init(&self) -> Value {
         self.init_as(&[])
     }
@@ -347,53 +344,6 @@ impl TestCluster {
         Some(answer)
     }
 
-    fn polled(&self, arguments: &[&str]) -> Option<Value> {
-        poll::instead_of(arguments, |path| self.look(None, path)?.ok())
-    }
-
-    /// The binary as an operator uses it.
-    pub fn command(&self, arguments: &[&str]) -> Command {
-        self.command_of(Path::new(grey_binary()), arguments)
-    }
-
-    /// The same with another binary.
-    pub fn command_of(&self, binary: &Path, arguments: &[&str]) -> Command {
-        let mut command = self.home.command_of(binary, arguments);
-        let addresses: Vec<String> = (1..=self.ports.len()).map(|number| self.address(number)).collect();
-        let token = std::fs::read_to_string(self.path("operator.token")).unwrap_or_default();
-        command
-            .env_remove("GREY_DATA")
-            .env("GREY_ADDR", addresses.join(","))
-            .env("GREY_CA", self.path("ca.pem"))
-            .env("GREY_TOKEN", token.trim());
-        self.wear("operator", &mut command);
-        command
-    }
-
-    pub fn grey(&self, arguments: &[&str]) -> Ran {
-        Ran::of(self.command(arguments).output().unwrap())
-    }
-
-    /// JSON output of a command; `None` if it fails. During a wait, the API may answer instead.
-    pub fn json(&self, arguments: &[&str]) -> Option<Value> {
-        self.polled(arguments).or_else(|| {
-            let ran = self.grey(&[arguments, &["--json"]].concat());
-            (ran.status == 0).then(|| serde_json::from_slice(&ran.stdout).unwrap())
-        })
-    }
-
-    /// Rows of a listing; none if it fails. During a wait, the API may answer instead.
-    pub fn rows(&self, arguments: &[&str]) -> Vec<Value> {
-        if let Some(Value::Array(rows)) = self.polled(arguments) {
-            return rows;
-        }
-        let ran = self.grey(&[arguments, &["-o", "jsonl"]].concat());
-        if ran.status != 0 {
-            return Vec::new();
-        }
-        ran.text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
-    }
-
     /// A node in the node list.
     pub fn node(&self, name: &str) -> Option<Value> {
         self.rows(&["node", "list"]).into_iter().find(|node| node["name"] == name)
@@ -401,7 +351,7 @@ impl TestCluster {
 
     /// How many servers vote.
     pub fn voters(&self) -> usize {
-        let status = self.json(&["cluster", "status"]);
+        let status = self.try_json(&["cluster", "status"]);
         status.and_then(|status| Some(status["voters"].as_array()?.len())).unwrap_or_default()
     }
 
@@ -550,7 +500,8 @@ impl TestCluster {
     /// Whether the first worker offers the level `full`. If it does not, the test is reported as not run.
     #[must_use]
     pub fn isolates_fully(&self) -> bool {
-        let level = || Some(self.json(&["cluster", "status"])?["workers"][0]["sandbox"].as_str()?.to_owned());
+        let level =
+            || Some(self.try_json(&["cluster", "status"])?["workers"][0]["sandbox"].as_str()?.to_owned());
         wait_until("a worker is there", || level().is_some());
         let level = level().unwrap();
         if level != "full" {
@@ -574,7 +525,7 @@ impl TestCluster {
     pub fn applied(&self, server: Option<&str>) -> Option<u64> {
         let status = match server {
             Some(name) => self.status_at(name.trim_start_matches('s').parse().unwrap()),
-            None => self.json(&["cluster", "status"]),
+            None => self.try_json(&["cluster", "status"]),
         };
         status?["applied_index"].as_u64()
     }
@@ -619,7 +570,7 @@ impl TestCluster {
         let filler = self.filler();
         for _ in 0..(mib << 20).div_ceil(1_500_000) {
             // The outcome is unknown when the leader changes meanwhile; then there is a job more or less.
-            wait_until("the filler is taken", || self.json(&["submit", &filler]).is_some());
+            wait_until("the filler is taken", || self.try_json(&["submit", &filler]).is_some());
         }
     }
 
@@ -627,7 +578,7 @@ impl TestCluster {
     pub fn fill_log(&self) {
         let filler = self.filler();
         for _ in 0..4 {
-            let submitted = self.json(&["submit", &filler]).expect("the filler is taken");
+            let submitted = self.try_json(&["submit", &filler]).expect("the filler is taken");
             let job = submitted["job"].as_str().unwrap();
             // The outcome is unknown when the leader changes meanwhile. A repeated cancellation then finds
             // nothing to cancel, and exits with 1.
@@ -647,6 +598,29 @@ impl TestCluster {
         let job = serde_json::json!({ "version": 1, "name": name, "task": [task] });
         std::fs::write(&path, job.to_string()).unwrap();
         path
+    }
+}
+
+impl RunsGrey for TestCluster {
+    fn polled(&self, arguments: &[&str]) -> Option<Value> {
+        poll::instead_of(arguments, |path| self.look(None, path)?.ok())
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path(name)
+    }
+
+    fn command_of(&self, binary: &Path, arguments: &[&str]) -> Command {
+        let mut command = self.home.command_of(binary, arguments);
+        let addresses: Vec<String> = (1..=self.ports.len()).map(|number| self.address(number)).collect();
+        let token = std::fs::read_to_string(self.path("operator.token")).unwrap_or_default();
+        command
+            .env_remove("GREY_DATA")
+            .env("GREY_ADDR", addresses.join(","))
+            .env("GREY_CA", self.path("ca.pem"))
+            .env("GREY_TOKEN", token.trim());
+        self.wear("operator", &mut command);
+        command
     }
 }
 

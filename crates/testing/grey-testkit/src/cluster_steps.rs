@@ -1,5 +1,6 @@
 //! Steps that many tests of clusters take.
 
+use crate::RunsGrey;
 use serde_json::Value;
 
 use crate::cluster::TestCluster;

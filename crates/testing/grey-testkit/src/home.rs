@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::poll::{self, wait_until};
+use crate::runs_grey::RunsGrey;
 
 /// The tested binary. Cargo names it, and a test that runs without Cargo finds it above its own folder.
 pub fn grey_binary() -> &'static str {
@@ -68,79 +69,8 @@ impl Home {
         home
     }
 
-    /// A path in the user's directory.
-    pub fn path(&self, name: &str) -> PathBuf {
-        self.directory.path().join(name)
-    }
-
     pub fn data(&self) -> &Path {
         &self.data
-    }
-
-    /// The binary, not started.
-    pub fn command(&self, arguments: &[&str]) -> Command {
-        self.command_of(Path::new(grey_binary()), arguments)
-    }
-
-    /// The same with another binary.
-    pub fn command_of(&self, binary: &Path, arguments: &[&str]) -> Command {
-        let mut command = Command::new(binary);
-        command
-            .args(arguments)
-            .current_dir(self.directory.path())
-            .env("GREY_DATA", &self.data)
-            .env("NO_COLOR", "1")
-            // Tests share files with their tasks, and must pass without root or user namespaces.
-            .env("GREY_TRUSTED_SUBMITTERS", "1")
-            .envs(self.queues_unplaceable.then_some(("GREY_QUEUE_UNPLACEABLE", "1")))
-            .env_remove("GREY_ADDR")
-            .env_remove("GREY_TOKEN")
-            .env_remove("GREY_CONTEXT")
-            .env_remove("GREY_TASK_CONTEXT")
-            .env("GREY_MACHINE_CONTEXT", "")
-            .env_remove("GREY_CA")
-            .env_remove("GREY_TENANT")
-            .env_remove("OTEL_EXPORTER_OTLP_ENDPOINT")
-            .env("XDG_CONFIG_HOME", self.path("config"))
-            .env("XDG_CACHE_HOME", self.path(".cache"))
-            .env("GIT_CONFIG_GLOBAL", self.path("config/git/config"))
-            .env("GIT_CONFIG_NOSYSTEM", "1")
-            // No test reads the logins of this machine, or asks a public registry.
-            .env("DOCKER_CONFIG", self.path("docker"))
-            .env("GREY_REGISTRY_MIRROR", "127.0.0.1:9")
-            .env("GREY_REGISTRY_FALLBACK", "none")
-            .env_remove("GREY_LOG")
-            .env_remove("XDG_DATA_HOME")
-            .env_remove("GREY_ENV_FILE")
-            .stdin(Stdio::null());
-        // The settings of the tester's shell would be named as not sent.
-        for (name, _) in std::env::vars_os() {
-            let starts =
-                ["LANG", "LC_", "TZ", "PYTHON", "CC", "CXX", "CFLAGS", "LDFLAGS", "NODE_ENV", "SOURCE_DATE"];
-            if starts.iter().any(|start| name.as_encoded_bytes().starts_with(start.as_bytes())) {
-                command.env_remove(name);
-            }
-        }
-        crate::node_starts::prepare(&mut command, self.directory.path(), arguments);
-        command
-    }
-
-    /// Runs the binary to its end.
-    pub fn grey(&self, arguments: &[&str]) -> Ran {
-        Ran::of(self.command(arguments).output().unwrap())
-    }
-
-    /// Runs it and takes its standard output as JSON. During a wait, the API may answer instead.
-    pub fn json(&self, arguments: &[&str]) -> Value {
-        let get = |path| poll::look(self.client().into(), path)?.ok();
-        if let Some(document) =
-            arguments.strip_suffix(&["--json"]).and_then(|read| poll::instead_of(read, get))
-        {
-            return document;
-        }
-        let ran = self.grey(arguments);
-        assert_eq!(ran.status, 0, "{arguments:?}: {}", ran.errors);
-        serde_json::from_slice(&ran.stdout).unwrap()
     }
 
     /// Process id of the background process.
@@ -200,6 +130,58 @@ impl Home {
 
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.data.join("grey.log")).unwrap_or_default()
+    }
+}
+
+impl RunsGrey for Home {
+    fn polled(&self, arguments: &[&str]) -> Option<Value> {
+        poll::instead_of(arguments, |path| poll::look(self.client().into(), path)?.ok())
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn command_of(&self, binary: &Path, arguments: &[&str]) -> Command {
+        let mut command = Command::new(binary);
+        command
+            .args(arguments)
+            .current_dir(self.directory.path())
+            .env("GREY_DATA", &self.data)
+            .env("NO_COLOR", "1")
+            // Tests share files with their tasks, and must pass without root or user namespaces.
+            .env("GREY_TRUSTED_SUBMITTERS", "1")
+            .envs(self.queues_unplaceable.then_some(("GREY_QUEUE_UNPLACEABLE", "1")))
+            .env_remove("GREY_ADDR")
+            .env_remove("GREY_TOKEN")
+            .env_remove("GREY_CONTEXT")
+            .env_remove("GREY_TASK_CONTEXT")
+            .env("GREY_MACHINE_CONTEXT", "")
+            .env_remove("GREY_CA")
+            .env_remove("GREY_TENANT")
+            .env_remove("OTEL_EXPORTER_OTLP_ENDPOINT")
+            .env("XDG_CONFIG_HOME", self.path("config"))
+            .env("XDG_CACHE_HOME", self.path(".cache"))
+            .env("GIT_CONFIG_GLOBAL", self.path("config/git/config"))
+            .env("GIT_CONFIG_NOSYSTEM", "1")
+            // No test reads the logins of this machine, or asks a public registry.
+            .env("DOCKER_CONFIG", self.path("docker"))
+            .env("GREY_REGISTRY_MIRROR", "127.0.0.1:9")
+            .env("GREY_REGISTRY_FALLBACK", "none")
+            .env_remove("GREY_LOG")
+            .env_remove("XDG_DATA_HOME")
+            .env_remove("GREY_ENV_FILE")
+            .stdin(Stdio::null());
+        // The settings of the tester's shell would be named as not sent.
+        for (name, _) in std::env::vars_os() {
+            let starts =
+                ["LANG", "LC_", "TZ", "PYTHON", "CC", "CXX", "CFLAGS", "LDFLAGS", "NODE_ENV", "SOURCE_DATE"];
+            if starts.iter().any(|start| name.as_encoded_bytes().starts_with(start.as_bytes())) {
+                command.env_remove(name);
+            }
+        }
+        crate::node_starts::prepare(&mut command, self.directory.path(), arguments);
+        command
     }
 }
 

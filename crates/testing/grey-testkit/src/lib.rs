@@ -57,6 +57,8 @@ pub mod receiver;
 pub mod registry;
 mod require;
 #[cfg(feature = "nodes")]
+mod runs_grey;
+#[cfg(feature = "nodes")]
 pub mod shell;
 #[cfg(feature = "nodes")]
 pub mod slurm;
@@ -77,6 +79,8 @@ pub use home::*;
 pub use poll::wait_until;
 pub use ports::free_port;
 pub use require::{conda_program, missing, require};
+#[cfg(feature = "nodes")]
+pub use runs_grey::RunsGrey;
 
 #[cfg(any(feature = "attest", feature = "nodes"))]
 fn hex(bytes: &[u8]) -> String {

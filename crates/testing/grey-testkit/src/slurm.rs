@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use crate::RunsGrey;
 use crate::{Home, Ran, free_port, require, wait_until};
 
 pub struct Slurm {

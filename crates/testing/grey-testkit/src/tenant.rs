@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::RunsGrey;
 use serde_json::Value;
 
 use crate::cluster::{FILLER, TestCluster};

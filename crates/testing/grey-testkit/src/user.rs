@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::RunsGrey;
 use serde_json::Value;
 
 use crate::cluster::TestCluster;

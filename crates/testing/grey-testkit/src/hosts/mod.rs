@@ -19,7 +19,8 @@ use crate::bucket::TestBucket;
 use crate::machine::within;
 use crate::network::{Network, Visit};
 use crate::poll::comes_true;
-use crate::{Home, Ran, grey_binary, kill, metrics, require, wait_until};
+use crate::runs_grey::RunsGrey;
+use crate::{Home, Ran, kill, metrics, require, wait_until};
 
 pub const PORT: u16 = 7654;
 pub const METRICS_PORT: u16 = 7655;
@@ -233,11 +234,6 @@ impl Hosts {
         });
     }
 
-    /// A path in the operator's working directory. A node's data is at its name.
-    pub fn path(&self, name: &str) -> PathBuf {
-        self.home.path(name)
-    }
-
     pub fn log(&self, host: &str) -> String {
         std::fs::read_to_string(self.path(&format!("{host}.log"))).unwrap()
     }
@@ -262,40 +258,9 @@ impl Hosts {
         Client::new(address, Some(self.token())).with_trust(trust).with_retries(None)
     }
 
-    /// Any program with the operator's variables.
-    pub fn command_of(&self, program: &Path, arguments: &[&str]) -> Command {
-        let urls: Vec<String> =
-            self.servers.iter().map(|server| format!("https://{}", self.endpoint(server))).collect();
-        let mut command = self.home.command_of(program, arguments);
-        command.env_remove("GREY_DATA").env("GREY_ADDR", urls.join(","));
-        command.env("GREY_CA", self.path("ca.pem")).env("GREY_TOKEN", self.token());
-        self.on(OPERATOR, &command)
-    }
-
-    pub fn command(&self, arguments: &[&str]) -> Command {
-        self.command_of(Path::new(grey_binary()), arguments)
-    }
-
-    pub fn grey(&self, arguments: &[&str]) -> Ran {
-        let mut command = within(&["timeout", "--signal=KILL", COMMAND_TIMEOUT], &self.command(arguments));
-        Ran::of(command.output().unwrap())
-    }
-
-    /// The output of a command that must succeed.
-    #[track_caller]
-    pub fn ok(&self, arguments: &[&str]) -> String {
-        let ran = self.grey(arguments);
-        assert_eq!(ran.status, 0, "{arguments:?}: {}{}", ran.text, ran.errors);
-        ran.text
-    }
-
-    /// The JSON output of a command; null if it has none.
-    pub fn json(&self, arguments: &[&str]) -> Value {
-        serde_json::from_slice(&self.grey(&[arguments, &["--json"]].concat()).stdout).unwrap_or_default()
-    }
-
     pub fn status(&self) -> Value {
-        self.json(&["cluster", "status"])
+        // The command also fails if the status has a critical condition.
+        serde_json::from_slice(&self.grey(&["cluster", "status", "--json"]).stdout).unwrap_or_default()
     }
 
     /// A sample of a running node's metrics. No fault of the network affects the request.
@@ -349,6 +314,26 @@ impl Hosts {
     #[track_caller]
     pub fn doctor_becomes_quiet(&self) {
         self.wait_for_doctor("become quiet", |ran| ran.status == 0);
+    }
+}
+
+impl RunsGrey for Hosts {
+    fn path(&self, name: &str) -> PathBuf {
+        self.home.path(name)
+    }
+
+    fn command_of(&self, program: &Path, arguments: &[&str]) -> Command {
+        let urls: Vec<String> =
+            self.servers.iter().map(|server| format!("https://{}", self.endpoint(server))).collect();
+        let mut command = self.home.command_of(program, arguments);
+        command.env_remove("GREY_DATA").env("GREY_ADDR", urls.join(","));
+        command.env("GREY_CA", self.path("ca.pem")).env("GREY_TOKEN", self.token());
+        self.on(OPERATOR, &command)
+    }
+
+    fn grey(&self, arguments: &[&str]) -> Ran {
+        let mut command = within(&["timeout", "--signal=KILL", COMMAND_TIMEOUT], &self.command(arguments));
+        Ran::of(command.output().unwrap())
     }
 }
 

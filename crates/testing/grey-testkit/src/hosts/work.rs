@@ -5,6 +5,7 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use crate::RunsGrey;
 use serde_json::{Value, json};
 
 use super::Hosts;
