@@ -8,7 +8,8 @@
 mod braces;
 mod name;
 mod search;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 
 use std::collections::BTreeSet;
