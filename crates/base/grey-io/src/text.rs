@@ -47,7 +47,8 @@ pub fn decode_as(bytes: &[u8], encoding: &'static Encoding) -> Result<String, Te
         let line = 1 + text.matches('\n').count();
         return Err(TextError::Malformed { line, encoding: decoder.encoding().name() });
     }
-    Ok(text)
+    // Files that were joined, as by `cat`, have their marks at the starts of lines.
+    Ok(if text.contains("\n\u{feff}") { text.replace("\n\u{feff}", "\n") } else { text })
 }
 
 /// UTF-16 with letters of ASCII is also valid UTF-8, with a NUL byte beside each letter.

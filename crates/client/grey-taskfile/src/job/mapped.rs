@@ -90,7 +90,8 @@ pub fn map_lines(
         }
         _ => text::decode(bytes)
             .map_err(|error| Error::usage(format!("standard input: {error}")))?
-            .replace("\r\n", "\n"),
+            .replace("\r\n", "\n")
+            .replace('\r', "\n"),
     };
     let items = || (1..).zip(text.split(separator)).filter(|(_, item)| !item.trim().is_empty());
     if items().count() as u64 > MAX_ITEMS {

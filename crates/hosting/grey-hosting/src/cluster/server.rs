@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use grey_blob::BlobStore;
 use grey_core::{
-    Command, EnrolFounder, NodeRole, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL, OLDEST_SERVED_LEVEL,
-    SetNodeVersion,
+    Command, EnrolFounder, NodeRole, NodeStanding, NodeVersion, OLDEST_FEATURE_LEVEL, SetNodeVersion,
 };
 use grey_disk::{DirectoryDisk, Disk};
 use grey_node::attestation::PlatformSources;
@@ -90,17 +89,6 @@ pub(super) fn must_be_free(address: SocketAddr, flag: &'static str) -> Result<()
     }
 }
 
-/// Refuses a limit at which the cluster could never do work.
-fn check_level_limit(limit: Option<u16>) -> Result<(), NodeError> {
-    match limit {
-        Some(limit) if limit < OLDEST_SERVED_LEVEL => Err(NodeError::Config(format!(
-            "`feature_level_limit` is {limit}, but this release only replays levels below {OLDEST_SERVED_LEVEL}; \
-             write {OLDEST_SERVED_LEVEL} or more, or remove it"
-        ))),
-        _ => Ok(()),
-    }
-}
-
 /// Joins the cluster, and stores the credentials.
 fn enter(
     runtime: &tokio::runtime::Runtime,
@@ -167,7 +155,6 @@ pub fn run_server(
 ) -> Result<(), NodeError> {
     crate::startup::signals::exit_until_started()?;
     config.retention.check()?;
-    check_level_limit(config.feature_level_limit)?;
     grey_exec::raise_descriptors();
     let directory = config.data_dir.as_path();
     let _lock = lock_after_predecessor(directory)?;

@@ -31,7 +31,7 @@ pub use attestation::AttestationConfig;
 pub use backup::{BackupConfig, BackupPlace};
 pub use content::KeyProvider;
 use grey_api::DEFAULT_PORT;
-use grey_core::{Devices, GPU, OLDEST_FEATURE_LEVEL, SandboxLevel, TaskLimits, validate};
+use grey_core::{Devices, GPU, OLDEST_SERVED_LEVEL, SandboxLevel, TaskLimits, validate};
 use grey_document::{Location, Section, Setting, Settings};
 pub use grey_document::{SettingProblem as ConfigProblem, SettingsError as ConfigError};
 use grey_health::{DetectorOptions, HeartbeatOptions};
@@ -555,11 +555,13 @@ fn lifetime(text: &str) -> Result<Duration, String> {
 
 fn feature_level_limit(section: &mut Section<'_>) -> Option<u16> {
     let limit = section.number("feature_level_limit")?;
-    let level = u16::try_from(limit).ok().filter(|level| OLDEST_FEATURE_LEVEL <= *level);
+    let level = u16::try_from(limit).ok().filter(|level| OLDEST_SERVED_LEVEL <= *level);
     if level.is_none() {
         section.wrong(
             "feature_level_limit",
-            format!("it must be a feature level of at least {OLDEST_FEATURE_LEVEL}"),
+            format!(
+                "this release only replays lower levels; write {OLDEST_SERVED_LEVEL} or more, or remove it"
+            ),
         );
     }
     level

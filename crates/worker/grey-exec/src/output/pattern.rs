@@ -17,7 +17,8 @@ impl OutputPattern {
         if words != [text] {
             words.push(text.to_owned());
         }
-        let pattern = with_whole_globstars(words).and_then(|words| Pattern::of_words(words).ok());
+        let pattern =
+            with_whole_globstars(words).map(with_directories).and_then(|words| Pattern::of_words(words).ok());
         OutputPattern { text: text.to_owned(), pattern }
     }
 
@@ -50,6 +51,18 @@ impl OutputPattern {
         let pattern = self.pattern.as_ref().ok_or(OutOfBudget)?;
         pattern.may_match_below(&String::from_utf8_lossy(directory), Hidden::Matched, budget)
     }
+}
+
+/// As in a shell, a wildcard also matches a directory, which stands for the files in it.
+fn with_directories(mut words: Vec<String>) -> Vec<String> {
+    let may_match_directory = |word: &&String| word.contains(['*', '?', '[']) && !word.ends_with(ANY_DEPTH);
+    let below =
+        Vec::from_iter(words.iter().filter(may_match_directory).map(|word| format!("{word}/{ANY_DEPTH}")));
+    // A stored task may have as many words as a pattern can hold.
+    if words.len() + below.len() <= MAX_WORDS {
+        words.extend(below);
+    }
+    words
 }
 
 /// Rewrites each `**` within a name, which only tasks and schedules that were stored before level 38 have. For them it
@@ -96,7 +109,8 @@ mod tests {
     fn output_pattern_matches_hidden_names_alternatives_and_itself() {
         let cases: &[(&str, &[&str], &[&str])] = &[
             ("*.gz", &["a.gz", ".gz", ".a.gz"], &["d/a.gz", "a.gzz"]),
-            ("**/a", &["a", ".d/e/a"], &["da", "a/d"]),
+            ("**/a", &["a", ".d/e/a", "d/a/b"], &["da", "da/d"]),
+            ("run_*", &["run_1.log", "run_1/d/m.pt"], &["d/run_1"]),
             ("d/*.{csv,json}", &["d/a.csv", "d/b.json", "d/c.{csv,json}"], &["d/a.txt"]),
             ("d/[^a].csv", &["d/x.csv", "d/é.csv"], &["d/a.csv"]),
             (r"a[1]\b", &[r"a[1]\b", "a1b"], &["ab"]),
@@ -130,7 +144,11 @@ mod tests {
             pattern in r"([ab*?]|\*\*){1,2}(/([ab?]|\*\*?[ab]?){1,2}){0,2}",
             path in "[ab]{1,2}(/[ab]{1,2}){0,2}",
         ) {
-            prop_assert_eq!(matches(&pattern, &path), tried(pattern.as_bytes(), path.as_bytes(), true));
+            // A wildcard now also keeps the files of a directory that it matches.
+            let directories = path.match_indices('/').map(|(end, _)| &path[..end]).filter(|_| pattern.contains(['*', '?']));
+            let mut candidates = directories.chain([path.as_str()]);
+            let expected = candidates.any(|path| tried(pattern.as_bytes(), path.as_bytes(), true));
+            prop_assert_eq!(matches(&pattern, &path), expected);
         }
     }
 

@@ -8,7 +8,9 @@ use crate::job::mentions::Mentions;
 
 /// Values that stand for a missing number.
 const MISSING: [&str; 6] = ["", "na", "n/a", "null", "none", "auto"];
-const TOTALS: [&str; 3] = ["total", "subtotal", "grand total"];
+/// The last words by which spreadsheets mark a total.
+const TOTALS: [&str; 9] =
+    ["total", "subtotal", "summe", "gesamt", "ergebnis", "gesamtergebnis", "合计", "合計", "总计"];
 
 pub(super) fn is_number(value: &str) -> bool {
     value.trim().replace(',', ".").parse::<f64>().is_ok()
@@ -73,6 +75,16 @@ fn begins_with_units(data: &[StringRecord]) -> bool {
     !others.is_empty() && !first.iter().any(is_number) && first.iter().enumerate().any(is_unit)
 }
 
+/// Whether a row is a line below a header, as in Markdown, or the count of rows that a database prints.
+fn is_decoration(row: &StringRecord) -> bool {
+    let is_line = |value: &str| value.len() >= 3 && value.chars().all(|letter| "-=:+".contains(letter));
+    let is_count = |value: &str| {
+        value.starts_with('(') && [" row)", " rows)", " affected)"].iter().any(|end| value.ends_with(end))
+    };
+    let mut values = row.iter().map(str::trim).filter(|value| !value.is_empty());
+    values.all(|value| is_line(value) || is_count(value))
+}
+
 /// The checks of the rows of one table.
 pub(super) struct RowChecks<'a> {
     sheet: &'a Sheet,
@@ -95,14 +107,31 @@ impl<'a> RowChecks<'a> {
         }
     }
 
+    /// Whether a row has the names of the columns, in any case and order, or the name of a used column in that column.
+    fn repeats_header(&self, row: &StringRecord) -> bool {
+        let header = &self.sheet.header;
+        let is_same = |value: &str, name: &str| value.trim().eq_ignore_ascii_case(name.trim());
+        let has_all_names = row.iter().all(|value| header.iter().any(|name| is_same(value, name)));
+        // A short name, such as `n` or `x`, may well be a value.
+        let is_named =
+            |column: &usize| header[*column].len() > 2 && row.get(*column) == Some(&header[*column]);
+        *row == *header
+            || (has_all_names && header.iter().any(|name| name.len() > 2))
+            || self.mentioned.iter().any(is_named)
+    }
+
     /// The way in which a row looks like no task.
     fn oddity(&self, row: &StringRecord) -> Option<&'static str> {
         let first = row[0].trim().trim_end_matches(':');
-        if *row == self.sheet.header {
+        let label = row.iter().map(str::trim).find(|value| !value.is_empty()).unwrap_or_default();
+        let last_word = label.trim_end_matches(':').rsplit(' ').next().unwrap_or_default();
+        if self.repeats_header(row) {
             Some("repeats the header")
+        } else if is_decoration(row) {
+            Some("looks like a line or a count that a program has printed")
         } else if first.starts_with("# ") || (first.starts_with('#') && !self.has_hashes) {
             Some("looks like a comment")
-        } else if TOTALS.iter().any(|word| first.eq_ignore_ascii_case(word)) {
+        } else if TOTALS.iter().any(|word| last_word.eq_ignore_ascii_case(word)) {
             Some("looks like a total")
         } else if self.units_line.is_some_and(|line| line == self.sheet.line(row)) {
             Some("has text above numbers, like a row of units")

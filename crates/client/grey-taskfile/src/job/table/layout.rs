@@ -26,7 +26,12 @@ fn is_comment(row: &StringRecord) -> bool {
 fn mentioned_header(rows: &[StringRecord], mentions: &Mentions) -> Option<usize> {
     let is_mentioned = |row: &StringRecord| row.iter().any(|name| mentions.has(name.trim()));
     // A title may be the name of a column, too.
-    let wide = rows.iter().position(|row| filled(row) > 1 && is_mentioned(row));
+    let is_wide = |row: &StringRecord| filled(row) > 1 && is_mentioned(row);
+    // So may a comment, which is the header only if no other row is.
+    let wide = rows
+        .iter()
+        .position(|row| is_wide(row) && !is_comment(row))
+        .or_else(|| rows.iter().position(is_wide));
     let position = wide.or_else(|| rows.iter().position(is_mentioned))?;
     let is_title = |row: &StringRecord| is_comment(row) || filled(row) < filled(&rows[position]).max(2);
     rows[..position].iter().all(is_title).then_some(position)

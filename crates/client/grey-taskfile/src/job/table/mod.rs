@@ -35,6 +35,11 @@ pub(super) fn decode(bytes: &[u8], encoding: Option<&str>) -> Result<String, Str
             shown(label)
         ));
     };
+    // Text in another encoding is hardly ever valid UTF-8 by chance, so the file has been saved again.
+    let is_utf8 = !bytes.is_ascii() && text::without_mark(bytes) == bytes && str::from_utf8(bytes).is_ok();
+    if is_utf8 && encoding.name() != "UTF-8" {
+        return Err(format!("it is UTF-8 text, and not `{}`; remove the key `encoding`", shown(label)));
+    }
     text::decode_as(bytes, encoding).map_err(|error| error.to_string())
 }
 

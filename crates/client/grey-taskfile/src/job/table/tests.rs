@@ -86,6 +86,18 @@ fn unusual_table_with_one_reading_keeps_its_values() {
 }
 
 #[test]
+fn comment_that_names_the_columns_is_no_header() {
+    assert_eq!(read("# columns: id,name\nid,name\nx,a\n", "'{name}'").unwrap(), [r#"{"id":"x","name":"a"}"#]);
+}
+
+#[test]
+fn encoding_of_a_table_that_was_saved_again_as_utf8_is_refused() {
+    let refused =
+        prepared(Rules::Present, "name\né\n".as_bytes(), "csv = 't', encoding = 'windows-1252'", "'{name}'");
+    assert!(refused.is_err_and(|message| message.contains("remove the key `encoding`")));
+}
+
+#[test]
 fn ambiguous_table_is_refused_with_its_cause() {
     for (table, words, said) in [
         ("name,dose,unit\nann,5,mg\nbob,mg\n", "'{dose}'", "line 3 has 2 value(s), and the header 3"),
@@ -106,6 +118,13 @@ fn ambiguous_table_is_refused_with_its_cause() {
         ("a,b\nx,2\nTotal,2\n", "'{a}'", "line 3 looks like a total"),
         ("\"a\",\"b\"\n\"x\",2\n\"Total\",2\n", "'{a}'", "line 3 looks like a total"),
         ("a,b\n1,2\na,b\n", "'{a}'", "line 3 repeats the header"),
+        ("\u{feff}a,b\n1,2\n\u{feff}a,b\n", "'{a}'", "line 3 repeats the header"),
+        ("name,grp\na,x\nGrp,Name\ny,b\n", "'{name}'", "line 3 repeats the header"),
+        ("name,Trial\ndate,today\nname,grp\na,x\n", "'{name}'", "line 3 repeats the header"),
+        ("a,b\nx,2\nx Total,2\n", "'{a}'", "line 3 looks like a total"),
+        ("id,a,b\n1,x,2\n,Summe,2\n", "'{a}'", "line 3 looks like a total"),
+        ("name,grp\n----,---\na,x\n", "'{name}'", "line 2 looks like a line"),
+        ("name\na\nb\n(2 rows)\n", "'{name}'", "line 4 looks like a line or a count"),
         ("a,b\n1, 2\n", "'{b}'", "`b` in line 2 has white space"),
         ("dose\n5\n", "'--dose={dsoe}'", "did you mean `{dose}`?"),
         ("#sample,n\na,5\n", "'{sample}'", "did you mean `{#sample}`?"),
