@@ -11,6 +11,7 @@ use grey_core::{
     Answer, AttemptId, Command, Entry, Epoch, EventKind, JobId, Outcome, Phase, Rejection, Resources,
     Retries, Signer, State, TaskId, leaves, limits, plan, report_header,
 };
+use grey_proof::provenance::ManifestSalts;
 use grey_proof::{
     BUNDLE_TYPE_V2, BundledLeaf, BundledLog, Certificate, Digest, Evidence, LeafSalts, LogEntry, Proof,
     ProofBundle, ProofBundleV2, SignedCheckpoint, inclusion_path, log_inclusion_path, report_digest, verify,
@@ -185,33 +186,34 @@ fn test_priority_based_scheduling() {
 #[test]
 fn test_work_stealing() {
     let mut simulation = Simulation::new();
-    // Given: a worker that holds more than it can run.
-    let busy = simulation.add_worker(2_000);
+    // Given: 3 workers that hold more than they can run, while nothing waits for a place.
+    let busy = [(); 3].map(|()| simulation.add_worker(2_000));
     simulation.behave(|_| (2_000, Outcome::Exited(0)));
-    let (job, first) = simulation.submit(vec![(task(1_000), 8)]);
+    let (job, first) = simulation.submit(vec![(task(1_000), 9)]);
     simulation.run(100);
-    let held = simulation.state().workers().values().next().unwrap().held;
-    assert_eq!((held, simulation.in_use(busy).cpu_millicores), (3, 2_000), "1 task is prefetched");
+    let held = Vec::from_iter(simulation.state().workers().values().map(|worker| worker.held));
+    assert_eq!(held, [3; 3], "each has prefetched 1 task");
+    assert_eq!(busy.map(|worker| simulation.in_use(worker).cpu_millicores), [2_000; 3]);
     // When: an idle one joins.
     let idle = simulation.add_worker(3_000);
     simulation.run(500);
-    // Then: it runs tasks that the other one had not started, up to its capacity.
+    // Then: it runs tasks that the others had not started, up to its capacity.
     assert_eq!(simulation.in_use(idle).cpu_millicores, 3_000);
     simulation.run_until("the job has ended", |simulation| simulation.ended.contains_key(&job));
-    assert_eq!(simulation.counts(job).completed, 8);
-    assert!(simulation.now_ms < 6_000, "alone it would have taken 8 s, it took {}", simulation.now_ms);
+    assert_eq!(simulation.counts(job).completed, 9);
+    assert!(simulation.now_ms < 3_000, "alone they would have taken 4 s, it took {}", simulation.now_ms);
     let mut started: BTreeMap<TaskId, Vec<Epoch>> = BTreeMap::new();
     for worker in &simulation.workers {
         for (_, attempt) in &worker.started {
             started.entry(attempt.task).or_default().push(attempt.epoch);
         }
     }
-    assert_eq!(started.len(), 8);
+    assert_eq!(started.len(), 9);
     assert!(started.values().all(|epochs| epochs.len() == 1), "each task ran once: {started:?}");
     let stolen =
         simulation.workers[idle].started.iter().filter(|(_, attempt)| attempt.epoch == Epoch(2)).count();
-    assert!(stolen >= 1, "{stolen} were stolen, each under a new epoch");
-    assert!(simulation.workers[busy].started.iter().any(|(_, attempt)| attempt.task == first));
+    assert!(stolen >= 3, "{stolen} were stolen, each under a new epoch");
+    assert!(simulation.workers[idle].started.iter().all(|(_, attempt)| attempt.task != first));
     assert_eq!(simulation.state().meta().refused_results, 0);
 }
 
@@ -317,6 +319,10 @@ fn proof(simulation: &Simulation, attempt: AttemptId) -> ProofBundleV2 {
     let statement = signer
         .statement_v2((&record.signed.salt, leaf), run.context.as_ref().unwrap(), &run.finished, offset)
         .unwrap();
+    let salt = match run.finished.manifests.get(offset as usize) {
+        Some(manifest) => ManifestSalts::of(&record.signed.salt, leaf).seal(manifest).leaf_salt(),
+        None => LeafSalts::of(&record.signed.salt, leaf).statement,
+    };
     let report = report_header(simulation.root.cluster, record, hashes.len() as u32);
     let entry = LogEntry {
         report_digest: report_digest(&report, &record.signed.signature).unwrap(),
@@ -334,11 +340,7 @@ fn proof(simulation: &Simulation, attempt: AttemptId) -> ProofBundleV2 {
         kind: BUNDLE_TYPE_V2.to_owned(),
         statement,
         result: run.finished.result.manifest(),
-        leaf: BundledLeaf {
-            index: leaf,
-            salt: LeafSalts::of(&record.signed.salt, leaf).statement,
-            path: inclusion_path(&hashes, leaf as usize).unwrap(),
-        },
+        leaf: BundledLeaf { index: leaf, salt, path: inclusion_path(&hashes, leaf as usize).unwrap() },
         report,
         signature: record.signed.signature.clone(),
         certificate: worker.unwrap().certificate.clone(),
