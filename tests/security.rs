@@ -47,9 +47,21 @@ fn set_policy(cluster: &TestCluster, policy: &str) {
 
 /// Starts a worker in the enclave.
 fn start_attested(cluster: &TestCluster, name: &str) {
+    start_configured(cluster, name, "enclave.toml");
+}
+
+/// Starts a worker in an enclave of its own, under the root of `honest`.
+fn start_in_another(cluster: &TestCluster, name: &str, honest: &Enclave, behaviour: Behaviour) {
+    let enclave = honest.another(&cluster.path(&format!("enclave-{name}")), behaviour);
+    let file = format!("enclave-{name}.toml");
+    std::fs::write(cluster.path(&file), enclave.worker_configuration()).unwrap();
+    start_configured(cluster, name, &file);
+}
+
+fn start_configured(cluster: &TestCluster, name: &str, file: &str) {
     let token = cluster.token("worker");
     let mut command = cluster.worker_command(name, Some(&token));
-    command.env("GREY_CONFIG", cluster.path("enclave.toml"));
+    command.env("GREY_CONFIG", cluster.path(file));
     cluster.spawn(name, command);
 }
 
@@ -297,8 +309,7 @@ fn test_unauthorized_node_rejection() {
     for (behaviour, name, code) in
         [(Behaviour::Replays, "thief", "evidence_not_bound"), (Behaviour::Debug, "debugger", "debug_mode")]
     {
-        enclave.behave(behaviour);
-        start_attested(&cluster, name);
+        start_in_another(&cluster, name, &enclave, behaviour);
         assert_eq!(cluster.status_of(name), Some(3), "{}", cluster.said(name));
         assert!(cluster.said(name).contains(code), "{}", cluster.said(name));
         assert!(cluster.node(name).is_none(), "{name} is no node");
@@ -324,8 +335,7 @@ fn test_audit_logging() {
     let (cluster, enclave) = laboratory();
     start_attested(&cluster, "w1");
     wait_until("the worker is there", || is_present(&cluster, "w1"));
-    enclave.behave(Behaviour::Debug);
-    start_attested(&cluster, "w2");
+    start_in_another(&cluster, "w2", &enclave, Behaviour::Debug);
     assert_eq!(cluster.status_of("w2"), Some(3), "{}", cluster.said("w2"));
     cluster.ok(&["node", "block", "w1"]);
     let change = |action: &str| audited(&cluster, action)[0]["change"].as_str().unwrap().to_owned();
