@@ -58,6 +58,8 @@ mount -t tmpfs -o mode=1777 tmpfs tmp
 : >usr/local/bin/grey
 mount --bind "$binary" usr/local/bin/grey
 rm -rf var/lib/grey etc/grey
+# A login must not run this machine's start-up files, which may wait for a lock that the overlay still shows.
+rm -f root/.bashrc
 mkdir -p etc/grey etc/sysusers.d etc/grey-units var/log/grey
 cp "$units"/*.service etc/grey-units
 cp "$units/grey.sysusers.conf" etc/sysusers.d/grey.conf
