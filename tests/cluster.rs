@@ -185,8 +185,8 @@ fn recover_restarts_cluster_from_one_remaining_server() {
     });
     wait_until("all servers have the same state", || cluster.states_agree(3));
     // A majority has its content before the result counts, and the others soon after.
-    wait_until("all servers have its file", || {
-        (1..=3).all(|number| cluster.blobs(&format!("s{number}")) == 1)
+    wait_until("all servers have its file and its time", || {
+        (1..=3).all(|number| cluster.blobs(&format!("s{number}")) == 2)
     });
     let number = cluster.node("s2").unwrap()["server"].as_u64().unwrap();
     // `recover` refuses to give up data that running servers still have.

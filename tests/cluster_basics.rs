@@ -38,7 +38,7 @@ fn joined_server_has_earlier_history_and_can_replace_old_server() {
     let log = std::fs::read_to_string(cluster.path("s2.log")).unwrap();
     assert!(log.contains("initial sync from another server is complete"), "{log}");
     assert!(!cluster.path("s2/entering").exists());
-    wait_until("it has the file", || cluster.blobs("s2") == 1);
+    wait_until("it has the file and its time", || cluster.blobs("s2") == 2);
     // When: the only server of that time is gone permanently.
     cluster.ok(&["node", "remove", "s1"]);
     wait_until("the other one leads", || {
@@ -170,7 +170,7 @@ fn snapshot_restores_whole_cluster_on_new_server() {
     run_large(&cluster);
     let waits = cluster.json(&["submit", cluster.task_file("waits", "sleep 600").to_str().unwrap()]);
     let taken = cluster.try_json(&["cluster", "snapshot", "all.snapshot"]).expect("it is taken");
-    assert_eq!(taken["contents"], 1, "the input and the output are the same: {taken}");
+    assert_eq!(taken["contents"], 2, "the input, which is also the output, and its time: {taken}");
     assert!(!cluster.path("all.snapshot.part").exists());
     let mode = std::fs::metadata(cluster.path("all.snapshot")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "it holds what a server's disk does");

@@ -119,10 +119,10 @@ fn exit_status_distinguishes_causes_of_failure() {
 }
 
 #[test]
-fn task_environment_has_fixed_variables_and_none_of_shell() {
+fn declared_work_has_fixed_variables_and_none_of_shell() {
     let home = Home::new();
     let output = home
-        .command(&["run", "-q", "--env", "LEVEL=9", "--", "env"])
+        .command(&["run", "-q", "--cache", "--env", "LEVEL=9", "--", "env"])
         .env("SECRET_OF_THE_SHELL", "1")
         .output()
         .unwrap();
@@ -130,6 +130,7 @@ fn task_environment_has_fixed_variables_and_none_of_shell() {
     let mut names: Vec<&str> = text.lines().filter_map(|line| line.split('=').next()).collect();
     names.sort_unstable();
     let mut promised = [
+        "GIT_CEILING_DIRECTORIES",
         "GREY_ATTEMPT",
         "GREY_CPUS",
         "GREY_INDEX",
@@ -264,7 +265,7 @@ fn concurrent_runs_share_cluster_and_interrupt_cancels_only_its_own() {
 fn interrupted_run_prints_output_until_the_task_has_stopped() {
     let home = Home::new();
     let printed = home.path("printed");
-    let script = "trap 'sleep 3; echo cleaned; exit 0' TERM; echo begins; while true; do sleep 0.1; done";
+    let script = "trap 'sleep 3; echo cleaned; exit 0' INT; echo begins; while true; do sleep 0.1; done";
     let mut command = home.command(&["run", "--stop-grace", "20s", "--", "sh", "-c", script]);
     let child =
         command.stdout(std::fs::File::create(&printed).unwrap()).stderr(Stdio::piped()).spawn().unwrap();

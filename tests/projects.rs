@@ -1,9 +1,13 @@
 //! Real projects: local environments, defaults, terminals, and the views of a submitter.
 
+mod decisions;
 mod defaults;
 mod detached;
 mod interactive;
+mod kept_changes;
 mod like_shell;
 mod local;
-mod not_sent;
+mod same_as_shell;
 mod stopping;
+mod variables;
+mod work_tree;

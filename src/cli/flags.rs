@@ -2,10 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use grey_client::connection::session::Target;
+use grey_client::decisions::Answer;
 use grey_client::environment::{BuildSettings, find_defaults};
 use grey_client::error::Error;
 use grey_client::files::local_inputs::Reading;
 use grey_client::submission::env_file::EnvFile;
+use grey_client::submission::prepare::{Mode, Preparation};
 use grey_taskfile::{ENVIRONMENT_SUBJECT, FlaggedTask, ProjectDefaults};
 
 use super::output::Output;
@@ -22,6 +25,38 @@ pub struct ReadingArguments {
     /// Pass the variables of a file such as .env as secrets [env: GREY_ENV_FILE, from the top of the project]
     #[arg(long, value_name = "FILE", help_heading = ENVIRONMENT_SUBJECT)]
     env_file: Option<PathBuf>,
+    #[command(flatten)]
+    ignored: IgnoredArgument,
+}
+
+#[derive(clap::Args)]
+pub struct IgnoredArgument {
+    /// Decide about all that Grey would ask about, such as ignored files, for this command alone [env: GREY_IGNORED]
+    #[arg(long, value_name = "ANSWER", value_parser = ["send", "leave"], help_heading = ENVIRONMENT_SUBJECT)]
+    ignored: Option<String>,
+}
+
+impl IgnoredArgument {
+    /// The preparation of a job by a command that has no other flags about it.
+    pub fn preparation<'a>(&self, target: &'a Target) -> Result<Preparation<'a>, Error> {
+        let of_shell = || std::env::var(grey_variables::IGNORED).ok().filter(|word| !word.is_empty());
+        let answer = match self.ignored.clone().or_else(of_shell).as_deref() {
+            None => None,
+            Some("send") => Some(Answer::Send),
+            Some("leave") => Some(Answer::Leave),
+            Some(_) => {
+                return Err(Error::usage(format!("{} must be `send` or `leave`", grey_variables::IGNORED)));
+            }
+        };
+        Ok(Preparation {
+            reading: Reading::default(),
+            results: None,
+            env_file: None,
+            answer,
+            mode: Mode::Submit,
+            target,
+        })
+    }
 }
 
 impl ReadingArguments {
@@ -31,6 +66,17 @@ impl ReadingArguments {
 
     pub fn env_file(&self) -> Option<EnvFile> {
         EnvFile::of(self.env_file.as_deref())
+    }
+
+    /// The preparation of a job whose results go to this directory.
+    pub fn preparation<'a>(
+        &self,
+        results: Option<&'a Path>,
+        mode: Mode,
+        target: &'a Target,
+    ) -> Result<Preparation<'a>, Error> {
+        let plain = self.ignored.preparation(target)?;
+        Ok(Preparation { reading: self.settings(), results, env_file: self.env_file(), mode, ..plain })
     }
 }
 
@@ -45,7 +91,7 @@ pub struct ProjectArguments {
     /// Variable for building the environment, such as CFLAGS=-O3; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable, help_heading = ENVIRONMENT_SUBJECT)]
     build_env: Vec<(String, String)>,
-    /// Ignore the project's grey-project.toml [env: GREY_NO_DEFAULTS=1]
+    /// Ignore the project: its grey-project.toml, your own defaults, and the Git work tree [env: GREY_NO_DEFAULTS=1]
     #[arg(long, help_heading = ENVIRONMENT_SUBJECT)]
     no_defaults: bool,
 }
@@ -58,7 +104,8 @@ fn variable(text: &str) -> Result<(String, String), &'static str> {
 impl ProjectArguments {
     /// The defaults for a directory.
     pub fn defaults(&self, start: &Path, output: &Output) -> Result<Option<ProjectDefaults>, Error> {
-        find_defaults(start, self.no_defaults, output)
+        let shared = find_defaults(start, self.no_defaults, output)?;
+        Ok(shared.map(ProjectDefaults::with_personal).transpose()?)
     }
 
     /// The flags of a task on top of the defaults for the current directory.

@@ -355,7 +355,7 @@ fn backup_has_the_inputs_of_a_job_that_ends_while_it_is_written() {
     }
     std::fs::write(cluster.path("backup"), backup).unwrap();
     let checked = cluster.json(&["cluster", "snapshot", "--check", "backup"]);
-    assert_eq!(checked["contents"], 1, "{checked}");
+    assert_eq!(checked["contents"], 2, "the input and its time: {checked}");
 }
 
 #[test]

@@ -73,6 +73,13 @@ fn has_copy(cluster: &TestCluster, ran: &Ran, expected: &[u8]) {
     assert!(std::fs::read(cluster.path("results/out")).unwrap() == expected, "the result differs");
 }
 
+/// The size of the blobs on the disk of the first server.
+fn bytes_on_disk(cluster: &TestCluster) -> u64 {
+    let folders = std::fs::read_dir(cluster.path("s1/blobs")).unwrap().flatten();
+    let blobs = folders.flat_map(|folder| std::fs::read_dir(folder.path()).into_iter().flatten().flatten());
+    blobs.flat_map(|blob| blob.metadata()).map(|facts| facts.len()).sum()
+}
+
 #[test]
 fn content_bypasses_the_servers_and_leaves_the_bucket_with_its_job() {
     let Some(bucket) = TestBucket::start() else { return };
@@ -83,19 +90,23 @@ fn content_bypasses_the_servers_and_leaves_the_bucket_with_its_job() {
     let (first, output) = (run("a"), [&content, b"a".as_slice()].concat());
     has_copy(&cluster, &first, &output);
     assert!(first.errors.contains("sent 1 file") && !first.errors.contains("relayed"), "{}", first.errors);
-    assert_eq!(cluster.blobs("s1"), 0);
+    // The server may cache the few bytes with the time of the input.
+    assert!(bytes_on_disk(&cluster) < 100);
+    let stored = || cluster.json(&["tenant", "show", "red"])["stored"]["inputs_bytes"].as_u64().unwrap();
+    let stored_at_first = stored();
+    assert!((0..100).contains(&(stored_at_first - content.len() as u64)), "{stored_at_first}");
     // A restarted server knows the input, which counts once.
     cluster.kill_9("s1");
     cluster.start_server("s1");
     wait_until("the worker is back", || cluster.workers() == 1);
     let second = run("b");
     assert!(second.status == 0 && !second.errors.contains("sent"), "{}", second.errors);
-    assert_eq!(cluster.json(&["tenant", "show", "red"])["stored"]["inputs_bytes"], content.len());
+    assert_eq!(stored(), stored_at_first);
     assert!(cluster.grey(&["cluster", "status"]).text.contains("content   in s3://grey/content\n"));
     // A client of an earlier release reads through the server.
     let read =
         runtime().block_on(cluster.client(1).get_bytes("/v1/tasks/t1/outputs/0?offset=9000000")).unwrap();
-    assert!(read == output[9_000_000..] && cluster.blobs("s1") == 0);
+    assert!(read == output[9_000_000..] && bytes_on_disk(&cluster) < 100);
     let objects = |content: &[u8]| bucket.keys_with(&Digest::of(content).to_string()).len();
     assert_eq!((objects(&output), objects(&content)), (4, 4));
     cluster.ok(&["job", "delete", "j1"]);
@@ -277,7 +288,7 @@ fn content_moves_from_disks_to_a_bucket_and_through_a_backup_to_another_prefix()
     cluster.set_variables(bucket.variables("content"));
     assert!(refusal(1, None).contains("run `grey cluster move-content`"));
     let moved = on_disk("content", &["cluster", "move-content"]);
-    assert!(moved.text.starts_with("moved 3 blob(s), 34"), "{moved:?}");
+    assert!(moved.text.starts_with("moved 4 blob(s), 34"), "{moved:?}");
     cluster.set_variables(Vec::new());
     assert!(refusal(1, None).contains("the files of this cluster are in s3://grey/content"));
     cluster.set_variables(bucket.variables("content"));

@@ -33,7 +33,9 @@ fn inputs_outputs_and_snapshots_arrive_although_every_connection_breaks() {
     assert!(cluster.switch().take_breaks() >= 4);
     cluster.fill_state(4);
     cluster.start_new_server(2, &cluster.token("server"));
-    wait_until("the new server has both files", || cluster.voters() == 2 && cluster.blobs("s2") == 2);
+    wait_until("the new server has both files, and the time of the input", || {
+        cluster.voters() == 2 && cluster.blobs("s2") == 3
+    });
     let log = cluster.said("s2");
     assert!(log.contains("initial sync from another server is complete"), "{log}");
 }

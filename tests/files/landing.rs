@@ -45,7 +45,12 @@ fn older_file_that_was_never_sent_is_kept_and_so_is_an_earlier_result_in_the_pro
     let home = Home::new();
     home.runs("mkdir p; echo train.log > p/.gitignore; echo mine > p/train.log; grey run -- true");
     let run = |text: &str| {
-        said(&home, &format!("grey run -q --project p --results p -- sh -c 'echo {text} >> train.log'"))
+        said(
+            &home,
+            &format!(
+                "grey run -q --ignored leave --project p --results p -- sh -c 'echo {text} >> train.log'"
+            ),
+        )
     };
     assert_has(&run("1"), &["the results replace `train.log`", "p/grey-kept/1/replaced"]);
     assert_has(&run("2"), &["p/grey-kept/2/replaced"]);
@@ -88,13 +93,13 @@ fn map_into_its_project_updates_its_results_and_names_every_collision() {
 }
 
 #[test]
-fn run_names_an_ignored_directory_and_without_like_shell_an_outdated_target() {
+fn run_without_like_shell_asks_about_an_ignored_directory_and_names_an_outdated_target() {
     let home = Home::new();
     home.runs("mkdir -p p/data; cd p; touch Makefile i data/a; echo data > .gitignore; grey init");
-    home.runs("sed -i /like_shell/d p/grey-project.toml");
-    let run = |words: &str| said(&home, &format!("cd p; grey run -q {words}"));
-    assert_has(&run("sh -c 'cp i o; : data/a'"), &["not sent: data/;"]);
-    assert_eq!(run("--in data cat data/a"), "");
+    home.runs("sed -i '2a like_shell = false' p/grey-project.toml");
+    assert_has(&home.fails("cd p; grey run true"), &["grey init --send=data/"]);
+    let run = |words: &str| said(&home, &format!("cd p; grey run -q --in data {words}"));
+    assert_eq!(run("cp i o"), "");
     home.writes("p/i", "new");
     assert_has(&run("true"), &["`i` is newer than the earlier result `o`"]);
 }
@@ -116,10 +121,10 @@ fn result_in_the_place_of_a_local_symlink_is_a_conflict() {
 }
 
 #[test]
-fn all_commands_that_submit_give_the_same_warnings() {
+fn all_commands_that_submit_ask_and_warn_alike() {
     let home = Home::new();
     home.runs("mkdir -p p/data p/sub; cd p; touch Makefile data/a sub/b; echo data > .gitignore; grey init");
-    home.runs("sed -i /like_shell/d p/grey-project.toml");
+    home.runs("sed -i '2a like_shell = false' p/grey-project.toml");
     let script = "cat data/a; make -v >/dev/null; true";
     home.writes("p/job.toml", format!("version = 2\n[[task]]\ncommand = ['sh', '-c', '{script}']"));
     for command in [
@@ -129,7 +134,8 @@ fn all_commands_that_submit_give_the_same_warnings() {
         "cd sub; grey submit -q ../job.toml --wait".to_owned(),
         "grey schedule create -q nightly --cron @daily job.toml".to_owned(),
     ] {
-        assert_has(&said(&home, &format!("cd p; {command}")), &["not sent: data/;", "`make -B`"]);
+        assert_has(&home.fails(&format!("cd p; {command}")), &["--send=data/"]);
+        assert_has(&said(&home, &format!("export GREY_IGNORED=leave; cd p; {command}")), &["`make -B`"]);
     }
 }
 
@@ -216,6 +222,6 @@ fn result_is_older_than_an_edit_during_the_run_and_removals_are_named() {
     home.runs("mkdir p; touch -d 2020-01-01 p/source p/other p/journal");
     let task = format!("touch built {}; rm journal", home.path("p/source").display());
     let warning = said(&home, &format!("grey run -q --project p --results p -- sh -c '{task}'"));
-    assert_has(&warning, &["has removed files that stay in your project: `journal`"]);
+    assert_has(&warning, &["has removed `journal`"]);
     home.runs("[ p/source -nt p/built ]; [ p/built -nt p/other ]");
 }

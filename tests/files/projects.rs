@@ -17,20 +17,25 @@ fn project_has_what_git_tracks_and_nothing_that_private_rules_ignore() {
         return;
     };
     let expected = "./.gitignore ./b.csv ./empty ./logger.py\n";
-    assert_eq!(home.runs(&format!("grey run -q --project p -- {LIST}")), expected);
+    assert_eq!(home.runs(&format!("grey run -q --ignored leave --project p -- {LIST}")), expected);
     assert_eq!(
-        home.runs(&format!("grey=$(command -v grey); PATH= $grey run -q --project p -- {LIST}")),
+        home.runs(&format!(
+            "grey=$(command -v grey); PATH= $grey run -q -e PATH=/usr/bin:/bin --ignored leave --project p -- {LIST}"
+        )),
         expected
     );
     home.writes("p/.greyignore", "logger.py\n!token\n.g*");
-    assert_eq!(home.runs(&format!("grey run -q --project p -- {LIST}")), "./b.csv ./empty ./token\n");
+    assert_eq!(
+        home.runs(&format!("grey run -q --ignored leave --project p -- {LIST}")),
+        "./b.csv ./empty ./token\n"
+    );
 }
 
 #[test]
 fn dry_run_lists_sizes_and_rules_without_a_cluster() {
     let home = Home::new();
     home.runs("mkdir -p p/build; echo build/ > p/.gitignore; echo 123 > p/a; ln -s a p/link; echo 1 > extra");
-    let listed = home.runs("grey run --project p --in extra --dry-run");
+    let listed = home.runs("grey run --cache --project p --in extra --dry-run");
     let rows =
         ["7 B .gitignore", "4 B a", "2 B extra", "link -> a", "left out build/ (`build/` in .gitignore:1)"];
     assert_eq!(
@@ -47,7 +52,7 @@ fn dry_run_lists_sizes_and_rules_without_a_cluster() {
 fn project_without_files_names_the_rule_also_when_quiet() {
     let Some(home) = with_repository("echo '*' > .gitignore; mkdir below; touch below/a") else { return };
     assert_has(
-        &said(&home, "grey run -q --project p/below -- true"),
+        &said(&home, "grey run -q --ignored leave --project p/below -- true"),
         &["no file of p/below is sent", "`*` in "],
     );
 }

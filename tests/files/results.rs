@@ -103,13 +103,13 @@ fn file_that_is_hidden_by_another_one_in_grey_out_is_named() {
 }
 
 #[test]
-fn make_gets_a_warning_unless_it_builds_everything() {
+fn cached_make_gets_a_warning_unless_it_builds_everything() {
     let home = Home::new();
     home.writes("p/Makefile", "all:\n");
     for (command, warns) in
         [("make", true), ("sh -c 'cd . && make all'", true), ("make -sB", false), ("echo make", false)]
     {
-        let text = said(&home, &format!("grey run -q --project p -- {command} || true"));
+        let text = said(&home, &format!("grey run -q --cache --project p -- {command} || true"));
         assert_eq!(text.contains("`make -B` builds everything"), warns, "{command}: {text}");
     }
 }

@@ -26,7 +26,7 @@ fn verdict_does_not_depend_on_private_rules() {
     )) else {
         return;
     };
-    home.runs(&format!("grey submit p/job.toml --wait; {EXPORT}; git clone -q p clone"));
+    home.runs(&format!("grey submit p/job.toml --wait --ignored leave; {EXPORT}; git clone -q p clone"));
     let own = home.runs(&verify("p"));
     assert_has(&own, &["holds    inputs", "were not among the tasks' files: `token`"]);
     assert_has(&home.runs(&verify("clone")), &["holds    inputs", "as in a fresh clone: `empty`"]);

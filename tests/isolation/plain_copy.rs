@@ -162,17 +162,11 @@ impl Case {
         [&start, options, &["--", "sh", "-c", script]].concat().into_iter().map(str::to_owned).collect()
     }
 
-    /// A result only names the files that were removed, and a list of files has a symlink to a file as a copy. All else must be equal.
+    /// A checkpoint has a symlink to a file as a copy. All else must be equal.
     fn assert_same(&self, ran: &Ran) {
         let context = format!("seed {}\n{}\n{}", self.seed, self.scripts.join("\n# restart\n"), ran.errors);
         assert!(ran.status == 0 && !ran.errors.contains("left out"), "{context}");
-        let [sent, plain, mut fetched] =
-            ["sent", "plain", "project"].map(|name| entries(&self.top.join(name)));
-        let is_directory = |above: &Path| plain.get(above).is_none_or(|entry| *entry == Entry::Directory);
-        let is_removed = |(path, entry): (&PathBuf, &Entry)| {
-            *entry != Entry::Directory && !plain.contains_key(path) && path.ancestors().all(is_directory)
-        };
-        assert_eq!(ran.errors.contains("has removed files"), sent.iter().any(is_removed), "{context}");
+        let [plain, mut fetched] = ["plain", "project"].map(|name| entries(&self.top.join(name)));
         for (path, expected) in plain {
             let (found, copy) = (fetched.remove(&path), file_at(&self.top.join("plain").join(&path)));
             let is_copy = copy.is_some() && copy == file_at(&self.top.join("project").join(&path));
@@ -181,7 +175,6 @@ impl Case {
                 "{path:?}: {found:?}, not {expected:?}; {context}"
             );
         }
-        fetched.retain(|path, entry| sent.get(path) != Some(entry));
         assert!(fetched.is_empty(), "further: {fetched:?}; {context}");
     }
 }
@@ -251,8 +244,6 @@ fn compare_like_shell(machine: &Machine, case: &Case) {
         found
     };
     machine.ok(&["init", project.to_str().unwrap()]);
-    assert!(finish(start("true")).errors.contains("not sent: a, d/a, d/e/;"));
-    std::fs::write(project.join(".greyignore"), "!a\n!e").unwrap();
     let mut random = Random(case.seed);
     let mut told = format!("seed {}", case.seed);
     let mut next_script = || {

@@ -78,7 +78,7 @@ fn failed_item_stops_only_the_sum_and_reruns_complete_it() {
     assert_has(&home.fails("grey submit later.toml"), &["incomplete"]);
     assert_has(&home.fails("rm faults/clean-b; grey job rerun j1 --wait"), &["`count` gets its items anew"]);
     home.runs("rm faults/count-b; grey job rerun j2 --wait");
-    assert_eq!(home.runs("grey job logs j3"), "sum b.out:0 c.out:0\n");
+    assert_eq!(home.runs("grey job logs j3"), "sum b.out:1 c.out:1\n", "uncached tasks have their index");
     verifies(&home, "j3");
     let uses =
         |source: &str| format!("sed s,j1/label,{source}, later.toml >next.toml; grey submit next.toml");
@@ -99,7 +99,11 @@ fn last_stage_runs_on_no_files_after_an_empty_array() {
     home.submits("--results out");
     assert!(home.tasks("j1").iter().all(|task| task["state"] == "completed"));
     verifies(&home, "j1");
-    home.runs("grey job rerun j1 --all --wait; rm samples/*; grey submit job.toml --wait");
+    assert_has(
+        &home.fails("grey job rerun j1 --all --wait; rm samples/*; grey submit job.toml"),
+        &["allow_empty"],
+    );
+    home.runs("sed -i 's/{ files/{ allow_empty = true, files/' job.toml; grey submit job.toml --wait");
     assert_eq!(home.runs("for job in j1 j2 j3; do grey job logs $job; done"), "sum\n".repeat(3));
 }
 

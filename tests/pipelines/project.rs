@@ -171,10 +171,10 @@ fn pattern_without_a_match_removes_nothing_and_a_new_layout_is_explained() {
     let submit = |pattern: &str| {
         let task = "name = 's'\ncommand = ['touch', 'o']\noutputs = ['o']";
         home.writes("job.toml", format!("version = 2\n[[task]]\n{task}\neach = {{ files = '{pattern}' }}"));
-        home.runs(&format!("{SUBMIT} -q"))
+        home.tries(&format!("{SUBMIT} -q")).text
     };
     submit("in/a*");
-    assert_has(&submit("in/A*"), &["no file matches `in/A*`"]);
+    assert_has(&submit("in/A*"), &["it has no items"]);
     assert_eq!(files(&home, "r"), "s/o");
     assert_has(&submit("in/*"), &["each task of `s` now has its own directory, because several wrote `o`"]);
 }

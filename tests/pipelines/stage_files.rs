@@ -34,9 +34,9 @@ fn stage_gets_new_files_where_they_were_written_and_no_old_output() {
     home.runs("cd p; grey submit job.toml --wait --results ../r; cmp ../r/s2/report ../fresh/report");
     assert_has(&home.runs(&format!("cd p; {VERIFY}")), &["The study is verified"]);
 
-    let old_form =
-        "cd p; sed \"s/to = '.'/to = 'in'/g\" job.toml > old.toml; grey submit old.toml --dry-run 2>&1";
-    assert_has(&home.runs(old_form), &["`s2` gets the project's old `data/all`"]);
+    // A stage that looks at the old place fails, instead of reading the old file there.
+    let elsewhere = "cd p; sed \"s/to = '.'/to = 'in'/g\" job.toml > old.toml; grey submit old.toml --wait";
+    assert_has(&home.fails(elsewhere), &["No such file"]);
 }
 
 #[test]

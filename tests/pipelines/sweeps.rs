@@ -69,7 +69,8 @@ fn map_sends_named_files_and_changes_no_original() {
     assert_eq!(home.runs("printf 'a\\nb\\0c' | grey map --null -- echo x"), "x a\nb\nx c\n");
     home.runs("ls *.txt | grey map --results . -- sed -i s/txt/new/ {}");
     assert_eq!(home.runs("cat *.txt t*/*.txt"), "a b.txtit's.txta b.newit's.new");
-    assert_eq!(home.runs("grey map -- false < /dev/null"), "");
+    assert_has(&home.fails("grey map -- false < /dev/null"), &["no lines"]);
+    assert_eq!(home.runs("grey map --allow-empty -- false < /dev/null"), "");
     assert_eq!(home.tries("seq 2 | grey map -- test {} = 1").status, 1);
 }
 

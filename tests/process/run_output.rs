@@ -137,7 +137,7 @@ fn output_of_cancelled_task_is_printed_and_can_be_read_afterwards() {
     let home = Home::new();
     let printed = home.path("printed");
     // More than 4,096 bytes are stored apart from the result.
-    let script = "trap 'echo stopped; seq 2000 >&2; echo why >&2; exit' TERM; echo begun; \
+    let script = "trap 'echo stopped; seq 2000 >&2; echo why >&2; exit' INT; echo begun; \
                   while :; do sleep 0.05; done";
     let mut command: Command = home.command(&["run", "--", "sh", "-c", script]);
     let child = command.stdout(File::create(&printed).unwrap()).stderr(Stdio::piped()).spawn().unwrap();

@@ -306,7 +306,7 @@ fn run_sets_disk_processes_open_files_and_the_other_options_of_task_files() {
     // The cluster takes a key again only for an equal job.
     let submit = |limits: &str| {
         let file = format!(
-            "version: 1\nname: capped\ntask: {{ name: capped, command: ['true'], {limits},\n  \
+            "version: 2\nname: capped\ntask: {{ name: capped, kind: command, command: ['true'], {limits},\n  \
              retries: {{ infrastructure: 1 }}, constraints: {{ labels: {{ zone: none }} }} }}\n"
         );
         std::fs::write(home.path("job.yaml"), file).unwrap();

@@ -124,7 +124,8 @@ fn tenant_token_accesses_only_its_tenant() {
 fn only_submitters_of_the_tenant_can_show_the_secrets_behind_a_proof() {
     let site = Site::new();
     let red = site.token("r", "submitter", Some("red"));
-    let ran = site.as_bearer(&red, &["run", "-q", "--env", "PIN=4711", "--proof", "p.json", "--", "true"]);
+    let ran = site
+        .as_bearer(&red, &["run", "-q", "--cache", "--env", "PIN=4711", "--proof", "p.json", "--", "true"]);
     assert_eq!(ran.status, 0, "{}", ran.errors);
     let ran = site.as_bearer(&red, &["task", "exec-key", "t3", "--json"]);
     let shown: Value = serde_json::from_str(&ran.text).unwrap();

@@ -20,14 +20,14 @@ fn run_works_as_a_shell_does_in_any_directory_of_the_project() {
     user.prints("cd sub; grey run --out d touch d e; ls", "a\nc\nd\n");
     user.prints("grey run --no-defaults ls; GREY_NO_DEFAULTS=1 grey run ls", "");
     user.prints("grey run --project sub sh -c 'cat a; touch f'; find . -name f", "below\n");
-    user.says(2, "echo sub > .gitignore; cd sub; grey run ls", "the project leaves out `sub`");
+    user.says(2, "echo sub > .greyignore; cd sub; grey run ls", "the project leaves out `sub`");
 }
 
 #[test]
 fn run_keeps_an_earlier_result_that_its_task_has_not_seen() {
     let user = Author::new();
     user.exits(0, "grey init; echo log > .gitignore; grey run sh -c 'echo 1 >> log'");
-    user.says(0, "grey run -q sh -c 'echo 2 >> log'", "not sent: log;");
+    user.exits(0, "grey run --ignored leave sh -c 'echo 2 >> log'");
     user.prints("cat grey-kept/1/replaced/log log", "1\n2\n");
     user.prints(
         "echo '!log' > .greyignore; grey run sh -c 'echo 3 >> log'; cat log; ls grey-kept",
@@ -63,7 +63,8 @@ fn submit_and_verify_read_a_task_file_with_the_same_defaults() {
     let user = Author::new();
     user.prints(
         "grey init; echo 'env = { A = 1 }' >> grey-project.toml; cd sub; echo below > a
-         grey run --print-task-file sh -c 'cat a; echo $A' > job.toml
+         grey run --print-task-file sh -c 'cat a; echo $A' | sed '1a results_by_stage = false' > job.toml
+         echo '$*' > ../.greyignore
          cd ../..; grey submit app/sub/job.toml --wait --results out >&2; cat out/t1/stdout
          grey job proof j1 --bundle job.bundle --commands >&2",
         "below\n1\n",
@@ -105,7 +106,7 @@ fn defaults_cannot_ask_for_anything_outside_of_the_project() {
 }
 
 #[test]
-fn symlinks_bring_files_from_elsewhere_only_if_the_user_names_the_project() {
+fn symlinks_bring_files_from_elsewhere_only_if_the_user_says_so() {
     let user = Author::new();
     user.prints(
         "grey init; mkdir ../keys; echo private > ../keys/a; echo own > sub/a
@@ -113,18 +114,20 @@ fn symlinks_bring_files_from_elsewhere_only_if_the_user_names_the_project() {
         "",
     );
     let read = "sh -c 'cat inner file directory/a; true'";
-    let ran = user.exits(0, &format!("grey run -q {read}"));
-    assert_eq!(ran.text, "own\n");
-    assert!(
-        ran.errors.contains("the symlink file is left out: it leads out of the project"),
-        "{}",
-        ran.errors
+    user.says(125, &format!("grey run {read}"), "file (a symlink to ../keys/a)");
+    user.says(
+        3,
+        &format!("grey run --print-task-file {read} | grey submit -"),
+        "directory (a symlink to ../keys)",
     );
-    user.prints(
-        &format!("grey run --print-task-file {read} | grey submit - --wait >&2; grey logs t2"),
-        "own\n",
-    );
+    // Somebody else's repository can have such a rule.
+    user.exits(125, &format!("printf '!file\\n!directory\\n' > .greyignore; grey run {read}"));
+    user.prints(&format!("grey run --ignored leave {read}"), "own\n");
     user.prints(&format!("grey run --project . {read}"), "own\nprivate\nprivate\n");
+    user.prints(
+        &format!("grey init --send=file --send=directory; grey run {read}"),
+        "own\nprivate\nprivate\n",
+    );
 }
 
 #[test]
@@ -140,7 +143,7 @@ fn defaults_of_another_user_count_only_in_directories_of_that_user() {
 
 #[test]
 fn missing_module_or_program_gets_a_hint_in_a_project_with_a_lock_file() {
-    const HINT: &str = "without the packages of requirements.txt; after `grey init`";
+    const HINT: &str = "without the packages of requirements.txt; --project .";
     let (user, import) =
         (Author::new(), "sh -c 'echo ModuleNotFoundError: No module named tiny >&2; exit 1'");
     assert!(!user.exits(1, &format!("grey run {import}")).errors.contains("grey init"));

@@ -14,7 +14,7 @@ use super::stopping::{begun, interrupted};
 fn removal_spares_edited_files_and_those_of_a_failed_run() {
     let user = Author::new();
     let top = user.home.path("app").display().to_string();
-    user.exits(0, "grey init; mkdir ../far; touch a b c ../far/d; ln -s ../far far");
+    user.exits(0, "grey init; mkdir ../far; touch a b c ../far/d; ln -s ../far far; grey init --send=far");
     user.says(1, "grey run sh -c 'rm a; false'; test -e a", "`a`");
     user.says(124, "grey run -q --timeout 2s sh -c 'rm a; sleep 600'", "stay in your project: `a`");
     let ran = user.exits(0, &format!("grey run -q sh -c 'rm a b; mv c sub/e; echo edit > {top}/b'"));

@@ -26,8 +26,11 @@ fn grey(home: &Home, active: Option<&Path>, arguments: &[&str]) -> Ran {
 }
 
 fn printed(home: &Home, script: &str) -> String {
-    let ran =
-        grey(home, None, &["run", "--environment", "local", "--project", ".", "--", "sh", "-ec", script]);
+    let ran = grey(
+        home,
+        None,
+        &["run", "--environment", "local", "--project", ".", "--ignored=leave", "sh", "-ec", script],
+    );
     assert_eq!(ran.status, 0, "{ran:?}");
     ran.text
 }

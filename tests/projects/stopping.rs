@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 /// Writes a file that is too large for a report. When it is stopped, it writes another one and exits with 0.
 const TRAIN: &str =
-    "trap 'echo last >saved; exit 0' TERM; head -c 300000 /dev/zero >model; echo begun; sleep 600 & wait";
+    "trap 'echo last >saved; exit 0' TERM INT; head -c 300000 /dev/zero >model; echo begun; sleep 600 & wait";
 const KEEPING: [&str; 10] =
     ["run", "--keep-on-cancel", "--out", "*", "--results", "r", "--", "sh", "-c", TRAIN];
 
@@ -85,6 +85,9 @@ fn ctrl_c_brings_the_files_of_a_remote_worker_unless_it_is_lost() {
     assert_eq!(cluster.path("r/model").metadata().unwrap().len(), 300_000);
     let child = run();
     cluster.kill_9("w1");
+    // No program answers the first Ctrl-C, so it takes a second one.
+    kill(child.id().cast_signed(), "INT");
+    wait_until("it is interrupted", || cluster.json(&["task", "status", "t2"])["state"] == "cancelled");
     let ran = interrupted(child);
     assert!(ran.errors.contains("t2 has kept no files"), "{ran:?}");
 }

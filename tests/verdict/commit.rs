@@ -55,8 +55,9 @@ fn committed(options: &str) -> Home {
 
 /// Runs the job of a directory, and returns the messages of its export.
 fn export(home: &Home, directory: &str) -> String {
-    let status = home
-        .reads(&format!("rm -rf results; grey submit {directory}/job.toml --wait --json --results results"));
+    let status = home.reads(&format!(
+        "rm -rf results; grey submit {directory}/job.toml --ignored leave --wait --json --results results"
+    ));
     home.runs(&format!("grey job proof {} --bundle job.bundle --commands 2>&1", status["id"]))
 }
 

@@ -8,6 +8,7 @@ import os
 import socket
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -42,6 +43,13 @@ def run(*arguments: str, **options: object) -> subprocess.CompletedProcess[str]:
     """Run the command line."""
     command = [str(find_binary()), *arguments]
     return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False, **options)
+
+
+def run_like_a_call(*arguments: str, ignored: str = "leave", **options: object) -> subprocess.CompletedProcess[str]:
+    """Run a task as declared work, because a call of Python does not stand in for a shell either."""
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory, "grey-project.toml").write_text("version = 2\nlike_shell = false\n")
+        return run("run", "--ignored", ignored, *arguments, cwd=directory, **options)
 
 
 def require(capability: str, subject: str) -> None:

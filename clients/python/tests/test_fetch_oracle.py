@@ -54,7 +54,7 @@ def command_of(top: Path, step: Run) -> list[str]:
 def fetch_by_command_line(top: Path, step: Run) -> tuple[bool, str]:
     """Whether there was a conflict, and the messages."""
     # A call with outputs always has a project, which may be empty.
-    flags = ["--project", step.project or "../empty", "--results", step.results]
+    flags = ["--project", step.project or "../empty", "--results", step.results, "--ignored", "leave"]
     flags += [f"--optional-out={pattern}" for pattern in step.outputs if step.outputs != ["**"]]
     flags += [f"--in={source}" for source in step.inputs]
     ran = run("run", *flags, "--", *command_of(top, step), cwd=top)
@@ -94,6 +94,8 @@ def test_both_clients_leave_the_same_files_and_warnings(client, tmp_path, caplog
     print(f"GREY_ORACLE_FIRST_SEED={seed} GREY_ORACLE_CASES=1")
     story, ours, theirs = Story(seed), tmp_path / "python/top", tmp_path / "command/top"
     ours.mkdir(parents=True)
+    # A call does not stand in for a shell, so the command must not either.
+    (tmp_path / "grey-project.toml").write_text("version = 2\nlike_shell = false\n")
     edit(ours, beginning := story.beginning())
     print(*beginning, sep="\n")
     subprocess.run(["cp", "-a", ours.parent, theirs.parent], check=True)

@@ -14,7 +14,7 @@ from pathlib import Path
 from unittest import mock
 
 import pytest
-from conftest import require, run
+from conftest import require, run_like_a_call
 from git_answer import ancestors, grey_verdicts, project_of, shown_by_git, top_of
 from git_trees import Tree, is_directory, paths_below, write
 
@@ -100,21 +100,29 @@ def rows_of(entries):
 
 
 def listed_by_command_line(project, variables, option="--project"):
-    ran = run("run", option, project, "--dry-run", "-o", "jsonl", "--", "true", env=variables)
+    # An input directory is sent whole.
+    ignored = "send" if option == "--in" else "leave"
+    ran = run_like_a_call(option, project, "--dry-run", "-o", "jsonl", "--", "true", ignored=ignored, env=variables)
     assert ran.returncode == 0, ran.stderr
     rows = [row for row in map(json.loads, ran.stdout.split("\n")[:-1]) if "left_out" not in row]
     return {(row["path"], row["kind"], row.get("size_bytes"), row.get("target")) for row in rows}
+
+
+def assert_same_but_for_secrets(listed, rows):
+    """Only the command line keeps back a file that may hold secrets, by its user's decision."""
+    assert listed == {row for row in rows if row in listed or (Path(row[0]).name, row[1]) != (".env", "file")}
 
 
 def compare(case):
     entries = walked_by_python(case.project, case.variables)
     expected = project_of(case.project, case.variables, case.tree.base)
     assert case.without_followed_links({one.path for one in entries}) == case.without_followed_links(expected)
-    assert listed_by_command_line(case.project, case.variables) == rows_of(entries)
+    assert_same_but_for_secrets(listed_by_command_line(case.project, case.variables), rows_of(entries))
     if case.tree.chance(0.15):
         rows = rows_of(walked_by_python(case.tree.top, case.variables, is_project=False))
         listed = listed_by_command_line(case.tree.top, case.variables, "--in")
-        assert listed - {("top", "directory", None, None)} == {(f"top/{path}", *rest) for path, *rest in rows}
+        listed -= {("top", "directory", None, None)}
+        assert_same_but_for_secrets(listed, {(f"top/{path}", *rest) for path, *rest in rows})
 
 
 @pytest.mark.parametrize("first", range(FIRST_SEED, FIRST_SEED + CASES, CASES_PER_TEST))
@@ -141,7 +149,7 @@ def test_tasks_of_both_clients_get_one_digest_and_see_those_files(client, tmp_pa
         project, top = os.fsdecode(case.project), os.fsdecode(case.tree.top)
         expected = {one.path for one in walked_by_python(case.project, case.variables)}
         find = ["find", ".", "-mindepth", "1", "-path", "./top", "-prune", "-o", "-printf", "%P\\0"]
-        ran = run("run", "--project", project, "--in", top, "--", *find, env=case.variables, errors="replace")
+        ran = run_like_a_call("--project", project, "--in", top, "--", *find, env=case.variables, errors="replace")
         assert ran.returncode == 0, ran.stderr
         task = next(client.jobs())["first_task"]
         assert set(client.logs(task).split(b"\0")[:-1]) == expected

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from conftest import run
+from conftest import run_like_a_call
 from helper_module import nap
 from scipy.stats import gamma, norm
 
@@ -124,7 +124,7 @@ def test_project_is_the_directory_that_the_command_line_sends(client, tmp_path):
         )
         assert call.result(60) == (7, "1", False)
         [own, _] = executor._scheduler._snapshots.take(options).members["directories"]
-    assert run("run", "--project", str(tmp_path), "--", "true").returncode == 0
+    assert run_like_a_call("--project", str(tmp_path), "--", "true").returncode == 0
     inputs = client.request("GET", f"/v1/tasks/{next(client.jobs())['first_task']}/provenance")["inputs"]
     assert own["digest"] in json.dumps(inputs)
 

@@ -113,7 +113,7 @@ fn short(page: &Page, style: &Style) -> String {
         let options = explained(&common_options(page), style, SCREEN_COLUMNS, whole_text);
         return format!(
             "{head}{options}\n{style}Example:{style:#} {example}\n\
-             After `grey init`, your files and packages go along without these options.\n\
+             In a Git work tree, your files and packages go along without these options.\n\
              `{} --help` has more options and examples.",
             page.path
         );

@@ -68,6 +68,8 @@ variables! {
         ENV_FILE: "the default of [`--env-file`](#files-with-variables), relative to the top of the project. A \
             project need not have that file.",
         NO_DEFAULTS: "`1` ignores the [defaults of a project](project-defaults.md)",
+        IGNORED: "`send` or `leave` [decides](project-defaults.md#decisions) about all files and variables that Grey would \
+            ask about, as `--ignored` does",
         KEEP_LINKS: "`1` sends [symlinks](files.md#symlinks-among-the-inputs) to directories elsewhere as they \
             are, instead of copying the directories",
         REGISTRY_MIRROR: "the host that serves the images of Docker Hub",

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use grey_api::{BlobRequest, DirectoryRequest, InputRequest, TaskRequest};
 use grey_directory::{Blob, Index, LARGE_FILE_BYTES, Summary};
 use grey_document::Location;
-use grey_files::{Found, Purpose, Remark, Walk};
+use grey_files::{Found, Purpose, Remark, Unsent, Walk};
 use grey_io::pattern::Hidden;
 use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
@@ -23,7 +23,8 @@ use crate::comparison::{Comparison, compare};
 use crate::directories::{PackPlan, Part, Scanned, blob_of, scan};
 use crate::error::Error;
 use crate::images::Registries;
-use crate::local::{Local, LocalSettings, Originals, PathContent, Previewed, StaysBehind};
+use crate::local::{Local, LocalSettings, Originals, PathContent, Previewed};
+use crate::mentions::{self, is_source};
 use crate::objects::Objects;
 use crate::part::ProjectPart;
 use crate::platform::{is_executable, is_pipe, private};
@@ -177,6 +178,21 @@ impl Inputs {
         Inputs { local: Rc::new(Local::new(settings)), ..self }
     }
 
+    /// Empty inputs that have read no local file, and that fetch no object or image a second time.
+    pub fn afresh(&self) -> Inputs {
+        Inputs { objects: self.objects.clone(), registries: self.registries.clone(), ..Inputs::default() }
+    }
+
+    /// Lets projects have their ignored directories, without the files in them.
+    pub fn keep_ignored_directories(&self) {
+        self.local.keeps_ignored_directories.set(true);
+    }
+
+    /// The digest of a local file, which is remembered if the file is large.
+    pub fn digest_of_file(&self, path: &Path, facts: &Metadata) -> Option<Digest> {
+        blob_of(path, facts, &self.local.digest_cache).ok().map(|blob| blob.digest)
+    }
+
     /// Inputs that cannot be sent, and that list their files for [`Inputs::take_preview`] without reading them.
     #[must_use]
     pub fn previewing(self) -> Inputs {
@@ -195,14 +211,29 @@ impl Inputs {
     }
 
     /// The parts of a project that stay on this machine.
-    pub fn stays_behind(&self, project: &Path) -> StaysBehind {
+    pub fn stays_behind(&self, project: &Path) -> Vec<Unsent> {
         self.local.unsent.borrow().get(project).cloned().unwrap_or_default()
+    }
+
+    /// The secret files within input directories that stay here until the user decides, by the real path of each directory.
+    pub fn undecided_secrets(&self) -> BTreeMap<PathBuf, BTreeSet<Unsent>> {
+        self.local.input_secrets.borrow().clone()
     }
 
     /// Adds the modification times of the inputs of a task that has all of them, unless they are too many.
     pub fn add_times(&mut self, task: &TaskRequest) -> Option<BlobRequest> {
         let times = self.times.encode(task);
-        (times.len() as u64 <= grey_request::limits::FILE_LIST_BYTES).then(|| self.add_bytes(times))
+        if times.len() as u64 > grey_request::limits::FILE_LIST_BYTES {
+            return None;
+        }
+        let list = self.add_bytes(times);
+        self.local.time_lists.borrow_mut().insert(list.digest.clone());
+        Some(list)
+    }
+
+    /// Whether the content with this digest is a list of times, and so no file of the user.
+    pub fn is_time_list(&self, digest: &str) -> bool {
+        self.local.time_lists.borrow().contains(digest)
     }
 
     /// The inputs that results could replace.
@@ -251,6 +282,43 @@ impl Inputs {
             }
         }
         files
+    }
+
+    /// The local source file that a word of a task's command names, if there is one.
+    pub fn script_at(&self, task: &TaskRequest, word: &str) -> Option<PathBuf> {
+        let place = Path::new(task.workdir.as_deref().unwrap_or_default()).join(word);
+        let place =
+            PathBuf::from_iter(place.components().filter(|part| *part != std::path::Component::CurDir));
+        if word.is_empty() || !place.is_relative() {
+            return None;
+        }
+        let path = match task.inputs.iter().find(|file| Path::new(&file.path) == place) {
+            Some(file) => self.local_path(&file.digest)?.to_owned(),
+            None => self.project_of(task)?.0.join(place),
+        };
+        let facts = path.metadata().ok().filter(Metadata::is_file)?;
+        is_source(&path, is_executable(&facts)).then_some(path)
+    }
+
+    /// Those of `names` that occur as whole words in the source files of a task, each with one such file.
+    pub fn mentions(&self, task: &TaskRequest, names: &BTreeSet<&str>) -> BTreeMap<String, PathBuf> {
+        let mut found = BTreeMap::new();
+        for file in &task.inputs {
+            if let Some(path) = self.local_path(&file.digest)
+                && is_source(path, file.executable)
+            {
+                found.extend(mentions::in_file(path, names).into_iter().map(|name| (name, path.to_owned())));
+            }
+        }
+        for directory in &task.directories {
+            let Some((Source::Bytes(index), _)) = self.sources.get(&directory.index_digest) else { continue };
+            for pack in Index::decode(index).unwrap_or_default().packs {
+                if let Some((Source::Pack(plan), _)) = self.sources.get(&pack.digest.to_string()) {
+                    found.extend(mentions::in_pack(plan, &pack.digest, names, &self.local.digest_cache));
+                }
+            }
+        }
+        found
     }
 
     /// Compares the local directory that has this digest with the entries that a task got.
@@ -394,52 +462,29 @@ impl Inputs {
         Ok(())
     }
 
-    /// Gathers files and directories, each under its own name after the prefix `below`, and standard input, `-` for this
-    /// process's.
-    pub fn gather<'p>(
-        &mut self,
-        paths: impl Iterator<Item = &'p Path>,
-        (below, stdin): (&str, Option<&Path>),
-    ) -> Result<(), Error> {
-        let mut origins = BTreeMap::new();
-        for path in paths {
-            let before = self.files.len();
-            self.add_by_name(path, Path::new(below))?;
-            for file in self.files.iter().skip(before) {
-                if let Some(other) = origins.insert(file.path.clone(), path) {
-                    let (other, path) = (other.display(), path.display());
-                    let error =
-                        Error::failed(format!("--in {other} and --in {path} both become `{}`", file.path));
-                    return Err(error.hint("send a directory above them, or rename one"));
-                }
-            }
+    /// Takes a pipe as standard input, or the standard input of this process for `-`.
+    pub fn read_pipe(&mut self, path: &Path) -> Result<(), Error> {
+        if self.is_without_content {
+            self.local.note_preview(|| Previewed::new(path, "stdin", None));
+            return Ok(());
         }
-        match stdin {
-            Some(path) if self.is_without_content && (path == Path::new("-") || is_pipe(path)) => {
-                self.local.note_preview(|| Previewed::new(path, "stdin", None));
-            }
-            Some(path) if path == Path::new("-") => {
-                // The shell may have opened a file as standard input.
-                check_size(Path::new("standard input"), size_of_file(Path::new("/dev/stdin")).unwrap_or(0))?;
-                self.spool(std::io::stdin().lock())?;
-            }
-            Some(path) if is_pipe(path) => {
-                self.spool(File::open(path).map_err(|error| unreadable(path, &error))?)?
-            }
-            Some(path) => self.read_stdin(path)?,
-            None => {}
+        if path != Path::new("-") {
+            return self.spool(File::open(path).map_err(|error| unreadable(path, &error))?);
         }
-        Ok(())
+        // The shell may have opened a file as standard input.
+        check_size(Path::new("standard input"), size_of_file(Path::new("/dev/stdin")).unwrap_or(0))?;
+        self.spool(std::io::stdin().lock())
     }
 
-    /// Adds a file, a directory or objects under the last name of its path.
-    fn add_by_name(&mut self, path: &Path, below: &Path) -> Result<(), Error> {
-        if let Some(location) = Location::of(path)? {
-            return self.add_objects(&location, &below.join(location.name()));
-        }
+    /// Whether a path names data that can be read only once.
+    pub fn is_pipe(path: &Path) -> bool {
+        path == Path::new("-") || is_pipe(path)
+    }
+
+    /// Fails unless a path names a file or a directory that can be an input.
+    pub fn must_exist(path: &Path) -> Result<(), Error> {
         must_be_no_pipe(path)?;
-        let whole = path.canonicalize().map_err(|error| unreadable(path, &error))?;
-        self.add(&whole, &below.join(Inputs::last_name(path)?))
+        path.canonicalize().map(drop).map_err(|error| unreadable(path, &error))
     }
 
     /// The last name of a path. A link keeps its own name, and `.` and `..` have that of their directory.
@@ -527,10 +572,11 @@ impl Inputs {
         if path.is_dir() && listed_files(path, MAX_FILES.saturating_sub(self.files.len())).is_none() {
             return self.add_directory(SentDirectory::whole(path, Purpose::Input), place);
         }
-        self.add_listed(path, place)
+        self.add_listed(path, place, path)
     }
 
-    fn add_listed(&mut self, path: &Path, place: &Path) -> Result<(), Error> {
+    /// `top` is the input that the user has named.
+    fn add_listed(&mut self, path: &Path, place: &Path, top: &Path) -> Result<(), Error> {
         let facts = path.metadata().map_err(|error| match path.read_link() {
             Ok(target) if error.kind() == std::io::ErrorKind::NotFound => {
                 let (path, target) = (path.display(), target.display());
@@ -548,8 +594,12 @@ impl Inputs {
                 let mark = place.join(DIRECTORY_MARK);
                 return self.add_file(&mark, None, |inputs| Ok(inputs.add_bytes(Vec::new())));
             }
+            let real_top = top.canonicalize().map_err(|error| unreadable(top, &error))?;
             for entry in entries {
-                self.add_listed(&entry.path(), &place.join(entry.file_name()))?;
+                let inner = entry.path();
+                if !self.local.holds_back(&real_top, inner.strip_prefix(top).unwrap_or(&inner))? {
+                    self.add_listed(&inner, &place.join(entry.file_name()), top)?;
+                }
             }
             return Ok(());
         }

@@ -75,9 +75,14 @@ type ReadSmall<'a> = &'a mut dyn FnMut(&Path, Blob, &mut Vec<u8>) -> Result<(), 
 impl PackPlan {
     /// The local path of each file, and whether it is executable.
     pub(crate) fn files(&self) -> impl Iterator<Item = (&Path, bool)> {
+        self.blobs().map(|(path, executable, _)| (path, executable))
+    }
+
+    /// The same with the content that each file had.
+    pub(crate) fn blobs(&self) -> impl Iterator<Item = (&Path, bool, Blob)> {
         self.0.iter().filter_map(|(_, path, planned)| match planned {
-            Planned::Small { executable, .. } | Planned::Large { executable, .. } => {
-                Some((path.as_path(), *executable))
+            Planned::Small { executable, blob } | Planned::Large { executable, blob } => {
+                Some((path.as_path(), *executable, *blob))
             }
             Planned::Directory | Planned::Link(_) => None,
         })

@@ -1,11 +1,14 @@
 //! How a command reads the files of this machine, and what it has seen there. All of its tasks share this.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use grey_directory::Blob;
-use grey_files::{Entry, Found, GREY_IGNORE, Purpose, Remark, Report, Unsent, Walk, unsent};
+use grey_files::{
+    Decided, Entry, Found, GREY_IGNORE, HeldBack, Purpose, Remark, Report, Unsent, Walk, held_back,
+    local_path, unsent,
+};
 use grey_proof::Digest;
 use grey_proof::provenance::{ListedEntry, ListedKind};
 use serde::Serialize;
@@ -23,6 +26,8 @@ pub struct LocalSettings {
     pub digest_cache: Option<PathBuf>,
     /// Whether every file is read, also if its digest is remembered.
     pub rehashes: bool,
+    /// By the real path of each project.
+    pub decided: BTreeMap<PathBuf, Decided>,
 }
 
 /// The content of a path, as far as a task can see it.
@@ -44,13 +49,6 @@ pub struct Originals {
     pub ignored: BTreeSet<PathBuf>,
     /// Whether the directory is a project, or has one in it.
     pub has_project: bool,
-}
-
-/// The parts of a project that its tasks do not get, although no rule of `.greyignore` says so.
-#[derive(Debug, Clone, Default)]
-pub struct StaysBehind {
-    pub entries: Vec<Unsent>,
-    pub has_repository: bool,
 }
 
 /// A path that a task would get, or that is left out.
@@ -82,6 +80,8 @@ pub(crate) struct Local {
     pub(crate) walk: Walk,
     /// The project that only a file of defaults has named.
     pub(crate) confined: RefCell<Option<PathBuf>>,
+    decided: BTreeMap<PathBuf, Decided>,
+    pub(crate) keeps_ignored_directories: Cell<bool>,
     pub(crate) digest_cache: DigestCache,
     pub(crate) remarks: RefCell<Vec<Remark>>,
     /// The directories whose remarks were noted.
@@ -93,14 +93,18 @@ pub(crate) struct Local {
     /// The files `.greyignore` that are not sent.
     pub(crate) unsent_rules: RefCell<Vec<PathBuf>>,
     /// The entries that stay behind, by project.
-    pub(crate) unsent: RefCell<BTreeMap<PathBuf, StaysBehind>>,
+    pub(crate) unsent: RefCell<BTreeMap<PathBuf, Vec<Unsent>>>,
+    /// The secret files of input directories that need a decision, by the real paths of these directories.
+    pub(crate) input_secrets: RefCell<BTreeMap<PathBuf, BTreeSet<Unsent>>>,
+    /// The digests of the lists of modification times.
+    pub(crate) time_lists: RefCell<BTreeSet<String>>,
     /// Only a command that sends nothing has this.
     pub(crate) preview: RefCell<Option<BTreeSet<Previewed>>>,
 }
 
 impl Local {
-    pub(crate) fn new(LocalSettings { walk, digest_cache, rehashes }: LocalSettings) -> Local {
-        Local { walk, digest_cache: DigestCache::open(digest_cache, rehashes), ..Local::default() }
+    pub(crate) fn new(LocalSettings { walk, digest_cache, rehashes, decided }: LocalSettings) -> Local {
+        Local { walk, decided, digest_cache: DigestCache::open(digest_cache, rehashes), ..Local::default() }
     }
 
     pub(crate) fn walk_of(&self, top: &Path) -> Walk {
@@ -113,7 +117,35 @@ impl Local {
         sent: &SentDirectory,
         visit: impl FnMut(Entry) -> Result<(), Error>,
     ) -> Result<Report, Error> {
-        self.walk_of(&sent.top).run(&sent.top, sent.purpose, &mut sent.part.filter(visit))
+        let mut walk = self.walk_of(&sent.top);
+        walk.keeps_ignored_directories = self.keeps_ignored_directories.get();
+        if sent.purpose == Purpose::Project
+            && let Some(decided) = sent.top.canonicalize().ok().and_then(|real| self.decided.get(&real))
+        {
+            walk.decided = decided.clone();
+        }
+        let mut visit = sent.part.filter(visit);
+        if sent.purpose != Purpose::Input {
+            return walk.run(&sent.top, sent.purpose, &mut visit);
+        }
+        let top = sent.top.canonicalize().unwrap_or_else(|_| sent.top.clone());
+        walk.run(&sent.top, sent.purpose, &mut |entry| {
+            let is_file = matches!(entry.found, Found::File(_));
+            if is_file && self.holds_back(&top, &local_path(&entry.path))? { Ok(()) } else { visit(entry) }
+        })
+    }
+
+    /// Whether a file below the input directory with the real path `top` stays here, because it may have secrets.
+    pub(crate) fn holds_back(&self, top: &Path, path: &Path) -> Result<bool, Error> {
+        if !self.walk.holds_back_secrets {
+            return Ok(false);
+        }
+        let rules = self.decided.get(top).map_or(&[][..], |decided| &decided.rules);
+        let Some(held) = held_back(top, path, rules)? else { return Ok(false) };
+        if let HeldBack::Undecided(entry) = held {
+            self.input_secrets.borrow_mut().entry(top.to_owned()).or_default().insert(entry);
+        }
+        Ok(true)
     }
 
     fn among_results<'a>(&self, local: &'a Path) -> Option<&'a Path> {
@@ -197,18 +229,14 @@ impl Local {
     /// Returns whether a task can reach other files through the directory.
     pub(crate) fn note_report(&self, top: &Path, report: Report) -> bool {
         let entries = unsent(&report, self.walk.results.as_deref());
-        let Report { left_out, remarks, is_in_repository } = report;
-        if is_in_repository || !entries.is_empty() {
-            self.unsent
-                .borrow_mut()
-                .insert(top.to_owned(), StaysBehind { entries, has_repository: is_in_repository });
-        }
+        let Report { left_out, remarks, has_link_in_place, .. } = report;
+        self.unsent.borrow_mut().insert(top.to_owned(), entries);
         let ignored = left_out.iter().filter(|one| one.is_directory && one.is_ignored());
         let ignored = ignored.filter_map(|one| self.among_results(&one.local));
         self.originals.borrow_mut().ignored.extend(ignored.map(Path::to_owned));
         let rules = left_out.iter().filter(|one| one.local.ends_with(GREY_IGNORE));
         self.unsent_rules.borrow_mut().extend(rules.map(|one| one.local.clone()));
-        let leads_outside = remarks.iter().any(Remark::leads_outside);
+        let leads_outside = has_link_in_place || remarks.iter().any(Remark::leads_outside);
         // Each part of a project has the remarks of the whole.
         if self.reported.borrow_mut().insert(top.to_owned()) {
             self.remarks.borrow_mut().extend(remarks);

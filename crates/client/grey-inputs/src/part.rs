@@ -37,6 +37,14 @@ impl ProjectPart {
         self.only.as_ref().is_none_or(is_selected) && (!self.is_output(path, is_directory) || is_named())
     }
 
+    /// Whether it would have a path, or anything that its list names below that directory.
+    pub fn reaches(&self, path: &str, is_directory: bool) -> bool {
+        let prefix = format!("{path}/");
+        let mut words = self.only.iter().flatten().flat_map(Pattern::words);
+        self.has(path, false)
+            || (is_directory && words.any(|word| word.starts_with(&prefix) || word.starts_with("**/")))
+    }
+
     /// Passes on those entries of a walk that it has, with the directories above them.
     pub(crate) fn filter<E>(
         &self,

@@ -6,11 +6,13 @@
 mod job;
 mod keys;
 mod project;
+pub mod variables;
 
 pub use grey_document::Format;
 pub use job::{
-    FlaggedTask, MAX_FILE_BYTES, PipedFile, Prepared, Rules, ScheduleSettings, check_line, map_by_item,
-    map_lines, map_warning, of_other_system, read, read_by_rules, read_in_project, read_piped, translated,
+    Context, FlaggedTask, Kind, MAX_FILE_BYTES, PipedFile, Prepared, Rules, ScheduleSettings, TaskFacts,
+    check_line, declared_output, map_by_item, map_lines, map_warning, of_other_system, read, read_in,
+    read_piped, translated,
 };
 pub use keys::flags::{TaskFlag, task_flags};
 pub use keys::options::{
@@ -18,4 +20,4 @@ pub use keys::options::{
     RESULTS as RESULTS_SUBJECT,
 };
 pub use keys::schema::schema;
-pub use project::{DEFAULTS_FILE, EnvironmentChoice, ProjectDefaults, WantedEnvironment};
+pub use project::{DEFAULTS_FILE, EnvironmentChoice, Personal, ProjectDefaults, WantedEnvironment};

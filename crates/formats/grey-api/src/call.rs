@@ -16,6 +16,8 @@ pub(crate) const OCTETS: &str = "application/octet-stream";
 
 /// The header of [`Call::refuse_unplaceable`].
 pub const UNPLACEABLE_HEADER: &str = "grey-unplaceable";
+/// The header with the text that stands for the body of a submission under an idempotency key.
+pub const FINGERPRINT_HEADER: &str = "idempotency-fingerprint";
 
 /// The failures after which a client may repeat a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -163,6 +165,12 @@ impl<T, Q> Call<T, Q> {
     #[must_use]
     pub fn refuse_unplaceable(self, refuses: bool) -> Self {
         Call::new(self.request.refuse_unplaceable(refuses), self.decoder)
+    }
+
+    /// For a submission whose body may differ between repetitions. The cluster compares this text instead.
+    #[must_use]
+    pub fn with_fingerprint(self, fingerprint: Option<&str>) -> Self {
+        Call::new(self.request.with_header(FINGERPRINT_HEADER, fingerprint), self.decoder)
     }
 
     /// Fails once the outcome is unknown, for a caller that has to know whether a write took effect twice.

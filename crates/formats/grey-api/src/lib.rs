@@ -27,7 +27,7 @@ pub mod tcp;
 mod types;
 
 pub use bucket_parts::{PartClient, PartError};
-pub use call::{Call, UNPLACEABLE_HEADER};
+pub use call::{Call, FINGERPRINT_HEADER, UNPLACEABLE_HEADER};
 pub use client::address::{Address, AddressError, DEFAULT_PORT, addresses};
 pub use client::body::{Body, HttpBody};
 pub use client::connect::{Backlog, TlsFault, Wire, connect};

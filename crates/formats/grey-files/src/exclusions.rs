@@ -42,6 +42,16 @@ impl Exclusions {
         Ok(matches!(self.scope(directory)?.standing_of(name, is_directory), Standing::Excluded(_)))
     }
 
+    /// Whether a line `$NAME` in a directory's rules says that tasks do without a variable.
+    ///
+    /// # Errors
+    /// A file with rules cannot be read.
+    pub fn exclude_variable(&mut self, directory: &Path, name: &str) -> Result<bool, FilesError> {
+        // A pattern such as `*` is about files alone.
+        let rule = self.scope(directory)?.grey.rule_for(format!("${name}").as_bytes(), false);
+        Ok(rule.is_some_and(|rule| !rule.includes && rule.name().starts_with('$')))
+    }
+
     /// The files on which the answers have depended, also the absent ones.
     pub fn files(&self) -> impl Iterator<Item = PathBuf> {
         self.scopes.keys().map(|directory| directory.join(GREY_IGNORE))

@@ -7,10 +7,12 @@ mod error;
 mod exclusions;
 mod git;
 mod ignore;
+mod input_secrets;
 mod layer_stamp;
 mod links;
 mod paths;
 mod remark;
+mod secret;
 mod selection;
 mod stamp;
 mod unsent;
@@ -20,14 +22,17 @@ pub use error::FilesError;
 pub use exclusions::Exclusions;
 pub use git::{Tracked, is_work_tree, write_repository};
 pub use ignore::{MAX_RULES_BYTES, Rule, text_of_rules};
+pub use input_secrets::{HeldBack, held_back};
 pub use layer_stamp::stamp_of_layer;
-pub use paths::{local as local_path, portable};
+pub use paths::{PROJECT_MARK, local as local_path, portable};
 pub use remark::Remark;
+pub use secret::is_env_file;
 pub use selection::{
-    GIT_IGNORE, GREY_IGNORE, KEPT, REBUILDABLE_MARKS, is_ignored, is_of_tool, is_rebuildable,
+    GIT_IGNORE, GREY_IGNORE, KEPT, LEAVE, PERSONAL_FILE, REBUILDABLE_MARKS, is_ignored, is_of_tool,
+    is_rebuildable,
 };
 #[cfg(target_os = "linux")]
 pub use stamp::records_every_change;
 pub use stamp::{FileSystem, Stamp, has_writer, read_stamped};
-pub use unsent::{Unsent, unsent};
-pub use walk::{Entry, Found, LeftOut, Purpose, Report, Walk};
+pub use unsent::{Cause, Unsent, unsent};
+pub use walk::{Decided, Entry, Found, LeftOut, LinkUse, Purpose, Report, Walk};

@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{FilesError, unreadable};
 
+/// The start of a path in a task's variable that its worker replaces with the directory of the task's inputs.
+pub const PROJECT_MARK: &str = "/@project";
+
 /// A path with `/` between its names.
 pub fn portable(path: &Path) -> Vec<u8> {
     match cfg!(windows) {

@@ -10,11 +10,43 @@ use crate::paths::{names, portable, read_optional};
 
 pub const GIT_IGNORE: &str = ".gitignore";
 pub const GREY_IGNORE: &str = ".greyignore";
+/// The file with one person's defaults and decisions for a project. It is never sent.
+pub const PERSONAL_FILE: &str = "grey-project.local.toml";
+/// The start of a line of `.greyignore` which says that tasks do without all that a rule of Git ignores.
+pub const LEAVE: &str = "$leave ";
 /// The directory among the results for the versions that cannot have their own path.
 pub const KEPT: &str = "grey-kept";
 /// The entries by which a directory says that a tool can build it again: a virtual environment, a conda environment, or
 /// a cache.
 pub const REBUILDABLE_MARKS: [&str; 3] = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"];
+
+/// The names of environments and caches that have no mark, and of the litter of editors and systems.
+const NEEDLESS: &[&str] = &[
+    "__pycache__",
+    ".venv",
+    ".pixi",
+    ".tox",
+    ".nox",
+    ".hypothesis",
+    ".ipynb_checkpoints",
+    ".mypy_cache",
+    ".pytest_cache",
+    ".ruff_cache",
+    ".idea",
+    ".vscode",
+    ".DS_Store",
+    "Thumbs.db",
+    KEPT,
+    GREY_IGNORE,
+];
+const NEEDLESS_ENDINGS: [&str; 4] = [".pyc", ".egg-info", ".swp", "~"];
+
+pub(crate) fn has_needless_name(path: &[u8]) -> bool {
+    names(path).any(|name| {
+        NEEDLESS.iter().any(|needless| needless.as_bytes() == name)
+            || NEEDLESS_ENDINGS.iter().any(|ending| name.ends_with(ending.as_bytes()))
+    })
+}
 
 pub fn is_rebuildable(directory: &Path) -> bool {
     REBUILDABLE_MARKS.iter().any(|mark| directory.join(mark).exists())
@@ -42,6 +74,10 @@ pub(crate) enum Standing {
 #[derive(Debug, Clone)]
 pub(crate) enum Reason {
     Rule(Rc<Rule>),
+    /// An untracked file that looks like a secret.
+    Secret,
+    /// A symlink that would bring files from elsewhere.
+    Link,
     Other(&'static str),
 }
 
@@ -49,6 +85,8 @@ impl core::fmt::Display for Reason {
     fn fmt(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
             Reason::Rule(rule) => rule.fmt(formatter),
+            Reason::Secret => formatter.write_str("it is untracked, and may have secrets"),
+            Reason::Link => formatter.write_str("it leads out of the project"),
             Reason::Other(text) => formatter.write_str(text),
         }
     }

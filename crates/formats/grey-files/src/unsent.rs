@@ -1,28 +1,27 @@
-//! The entries of a project that a task may miss: Git ignores them, and `.greyignore` has no rule about them.
+//! The entries of a project that a task may miss: they are not sent, and `.greyignore` has no rule about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::paths::names;
-use crate::selection::{GREY_IGNORE, KEPT, is_rebuildable};
+use grey_directory::link_stays_inside;
+
+use crate::paths::{names, portable};
+use crate::selection::{GREY_IGNORE, Reason, has_needless_name, is_rebuildable};
 use crate::walk::{LeftOut, Report};
 
-/// The names of environments and caches that have no mark, and the endings of such names.
-const NEEDLESS: [&str; 10] = [
-    "__pycache__",
-    ".venv",
-    ".pixi",
-    ".tox",
-    ".nox",
-    ".hypothesis",
-    ".ipynb_checkpoints",
-    ".DS_Store",
-    KEPT,
-    GREY_IGNORE,
-];
-const NEEDLESS_ENDINGS: [&str; 4] = [".pyc", ".egg-info", ".swp", "~"];
 /// More entries of one kind in a directory become a pattern.
 const MAX_SINGLE: usize = 3;
+
+/// The reason why an entry needs a decision.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// Git ignores it, by the rule of this name.
+    Ignored(String),
+    /// It is untracked, and looks like a secret.
+    Secret,
+    /// It is a symlink that leads out of the project, to this target.
+    Link(PathBuf),
+}
 
 /// An entry, or several similar ones of a directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,17 +32,30 @@ pub struct Unsent {
     pub rule: Vec<u8>,
     /// The path of each in the project, and on this machine.
     pub entries: Vec<(PathBuf, PathBuf)>,
+    pub cause: Cause,
+}
+
+/// `None` if the user has decided about the entry, or no task can have it.
+fn cause_of(one: &LeftOut, report: &Report) -> Option<Cause> {
+    // The link itself is not followed, because it may lead to a server that does not answer.
+    let target = || one.local.read_link().ok();
+    match &one.reason {
+        Reason::Secret => Some(Cause::Secret),
+        Reason::Link => target().map(Cause::Link),
+        Reason::Other(_) => None,
+        Reason::Rule(rule) if rule.is_in(GREY_IGNORE) || report.settled_rules.contains(&rule.name()) => None,
+        Reason::Rule(rule) => match target() {
+            Some(target) if !link_stays_inside(&one.path, &portable(&target)) => Some(Cause::Link(target)),
+            _ => Some(Cause::Ignored(rule.name())),
+        },
+    }
 }
 
 fn is_needless(one: &LeftOut, marked: &mut BTreeMap<PathBuf, bool>) -> bool {
-    let has_needless_name = names(&one.path).any(|name| {
-        NEEDLESS.iter().any(|needless| needless.as_bytes() == name)
-            || NEEDLESS_ENDINGS.iter().any(|ending| name.ends_with(ending.as_bytes()))
-    });
     // Such a directory often has an ignore file of its own, so that only its entries are ignored.
     let mut directories =
         one.local.ancestors().take(names(&one.path).count()).skip(usize::from(!one.is_directory));
-    has_needless_name
+    has_needless_name(&one.path)
         || directories
             .any(|directory| *marked.entry(directory.to_owned()).or_insert_with(|| is_rebuildable(directory)))
 }
@@ -60,6 +72,11 @@ fn escaped(text: &[u8]) -> impl Iterator<Item = u8> {
         b'*' | b'?' | b'[' | b'\\' | b' ' => vec![b'\\', *byte],
         _ => vec![*byte],
     })
+}
+
+/// The line of an ignore file that matches exactly this path.
+pub(crate) fn rule_for(path: &[u8]) -> Vec<u8> {
+    [b'/'].into_iter().chain(escaped(path)).collect()
 }
 
 /// Whether `*` and an ending match only these entries of their directory.
@@ -82,34 +99,38 @@ fn are_all(group: &[&LeftOut], ending: &[u8]) -> bool {
 /// The entries that a walk of a project has left out, without environments, caches and the directory of the results.
 pub fn unsent(report: &Report, results: Option<&Path>) -> Vec<Unsent> {
     let mut marked = BTreeMap::new();
-    let mut groups: BTreeMap<(&[u8], &[u8]), Vec<&LeftOut>> = BTreeMap::new();
-    for one in report.left_out.iter().filter(|one| one.is_undecided() && Some(one.local.as_path()) != results)
-    {
-        if !is_needless(one, &mut marked) {
+    let mut groups: BTreeMap<(&[u8], &[u8], Cause), Vec<&LeftOut>> = BTreeMap::new();
+    for one in report.left_out.iter().filter(|one| Some(one.local.as_path()) != results) {
+        if let Some(cause) = cause_of(one, report)
+            && !is_needless(one, &mut marked)
+        {
             let start = one.path.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1);
             let (above, name) = one.path.split_at(start);
-            groups.entry((above, ending(name, one.is_directory))).or_default().push(one);
+            groups.entry((above, ending(name, one.is_directory), cause)).or_default().push(one);
         }
     }
     let place = |one: &&LeftOut| (crate::paths::local(&one.path), one.local.clone());
     let mut found = Vec::new();
-    for ((above, ending), group) in groups {
-        if group.len() > MAX_SINGLE && are_all(&group, ending) {
+    for ((above, ending, cause), group) in groups {
+        // A pattern would also send tomorrow's secrets.
+        if matches!(cause, Cause::Ignored(_)) && group.len() > MAX_SINGLE && are_all(&group, ending) {
             found.push(Unsent {
                 shown: String::from_utf8_lossy(&[above, b"*", ending].concat()).into_owned(),
                 rule: [b'/'].into_iter().chain(escaped(above)).chain([b'*']).chain(escaped(ending)).collect(),
                 entries: group.iter().map(place).collect(),
+                cause,
             });
             continue;
         }
         found.extend(group.iter().map(|one| {
-            let path = [&one.path[..], if one.is_directory { b"/" } else { b"" }].concat();
             // A rule with a final `/` does not match every symlink.
-            let of_rule = if one.local.is_symlink() { &one.path } else { &path };
+            let is_directory = one.is_directory && !one.local.is_symlink();
+            let path = [&one.path[..], if is_directory { b"/" } else { b"" }].concat();
             Unsent {
                 shown: String::from_utf8_lossy(&path).into_owned(),
-                rule: [b'/'].into_iter().chain(escaped(of_rule)).collect(),
+                rule: rule_for(&path),
                 entries: vec![place(one)],
+                cause: cause.clone(),
             }
         }));
     }

@@ -54,13 +54,15 @@ pub fn image(
     let name = name.clone().or_else(|| ImageName::parse(image.to_str().filter(|_| !image.exists())?));
     let tenant = tenant.clone().or_else(|| target.tenant());
     let mut flags = FlaggedTask::default();
-    let mut inputs = Reading::default().inputs(None, output);
+    let inputs = Reading::default().inputs(None, output);
     task_flags()
         .into_iter()
         .filter(|flag| flag.long() == "image")
         .for_each(|flag| flags.add_path(flag, image.clone()));
-    let TaskRequest { image, image_layers, .. } =
-        output.during_blocking("reading the image", || flags.request(&[], &mut inputs))?;
+    let prepare = || flags.prepare(&[], &grey_api::JobRequest::default(), inputs);
+    let grey_taskfile::Prepared { mut request, inputs, .. } =
+        output.during_blocking("reading the image", prepare)?;
+    let TaskRequest { image, image_layers, .. } = request.tasks.pop().unwrap_or_default();
     let description = serde_json::json!({ "image": image, "image_layers": image_layers }).to_string();
     // By these, servers check that the digest in a name means this image.
     let is_pinned = name.as_ref().is_some_and(|name| name.digest.is_some());

@@ -1,38 +1,31 @@
-//! `grey init`: writes the defaults of a project, and asks about the files and variables that tasks would lack.
+//! `grey init`: writes the defaults of a project, and records decisions about the files that tasks would lack.
 
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
-use grey_client::environment::file_name;
+use grey_client::decisions::{self, Answer, Question, Subject, open_questions, recorded_answer};
+use grey_client::environment::{file_name, is_shared};
 use grey_client::error::Error;
-use grey_client::setup::{
-    BEST_MATCH, DOWNLOAD_CACHE, LIKE_SHELL, add_default, add_rule, add_variable, create_defaults,
-    environment_lines, is_env_file, undecided_entries, variable_entry,
-};
-use grey_client::submission::not_sent::undecided_variables;
-use grey_client::system::home;
-use grey_client::units::shown_size;
+use grey_client::setup::{BEST_MATCH, DOWNLOAD_CACHE, add_default, create_defaults, environment_lines};
 use grey_client::{NoticeKind, Progress, Reporter, harmless};
 use grey_environment::Survey;
-use grey_taskfile::{DEFAULTS_FILE, ProjectDefaults};
+use grey_taskfile::{DEFAULTS_FILE, Personal, ProjectDefaults};
 use serde::Serialize;
 
 use crate::cli::output::Output;
-
-/// The most entries that are listed or asked about.
-const MAX_ENTRIES: usize = 30;
 
 /// Arguments of `grey init`.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  grey init                     write grey-project.toml
-  grey run python train.py      run with the project's files and packages, and get changed files back
+  grey init                                     write grey-project.toml
+  grey init --send=data/ --leave=train.log      only record decisions
 
-`grey run`, `shell`, `map` and `submit` use the file from any directory below it. Flags override it.
+A Git work tree is a project without this command. It is for directories outside of Git, for task files, and for
+settings. `grey run`, `shell`, `map` and `submit` use the file from any directory below it. Flags override it.
 
-It lists the files that Git ignores, which tasks do not get. On a terminal it asks about each, and writes your answers to
-.greyignore. Run it again whenever a command prints \"not sent\".
+It lists the files that tasks get only if you say so, such as those that Git ignores. On a terminal it asks about them,
+and writes your answers to .greyignore.
 
 Every task then has the whole project as its input, so any edit makes all cached tasks run again. To cache the stages of
 a pipeline separately, list the files of each in `project_files`.")]
@@ -40,6 +33,15 @@ pub struct InitArguments {
     /// The top directory of the project
     #[arg(default_value = ".", value_name = "DIR")]
     directory: PathBuf,
+    /// Send this ignored path, a copy of this symlink's data, or the credential $NAME as a secret; may be repeated
+    #[arg(long, value_name = "PATH")]
+    send: Vec<String>,
+    /// Do without it, and without all that Git ignores by the same rule; may be repeated
+    #[arg(long, value_name = "PATH")]
+    leave: Vec<String>,
+    /// Send this symlink as it is, so that tasks use what their workers have there; may be repeated
+    #[arg(long, value_name = "PATH")]
+    in_place: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -48,7 +50,7 @@ struct Initialised<'a> {
     created: bool,
     /// The file that lists the dependencies.
     environment: Option<&'a Path>,
-    /// The ignored paths and the variables about which no rule decides.
+    /// The paths about which no rule decides.
     not_sent: Vec<String>,
 }
 
@@ -57,9 +59,10 @@ pub fn init(arguments: &InitArguments, output: &Output) -> Result<u8, Error> {
     let named = arguments.directory.display();
     let root = arguments.directory.canonicalize().ok().filter(|root| root.is_dir());
     let root = root.ok_or_else(|| Error::usage(format!("there is no directory {named}")))?;
-    let mut shared =
-        [home(), Some(std::env::temp_dir())].into_iter().flatten().flat_map(|path| path.canonicalize());
-    if root.parent().is_none() || shared.any(|path| path == root) {
+    if arguments.send.len() + arguments.leave.len() + arguments.in_place.len() > 0 {
+        return record_named(arguments, &root, output).map(|()| 0);
+    }
+    if is_shared(&root) {
         let message =
             format!("every task that you start below {} would get all of its files", root.display());
         return Err(Error::usage(message).hint("run `grey init` in the directory of one project"));
@@ -86,15 +89,61 @@ pub fn init(arguments: &InitArguments, output: &Output) -> Result<u8, Error> {
     let can_ask =
         std::io::stdin().is_terminal() && std::io::stderr().is_terminal() && !output.is_for_programs();
     let dialogue = Dialogue { root: &root, can_ask, output };
-    dialogue.offer_keys(&defaults)?;
+    dialogue.offer_download_cache(&defaults)?;
     dialogue.offer_environment(&defaults, &lines, survey.has_extra_index)?;
-    let mut not_sent = dialogue.offer_entries()?;
-    not_sent.extend(dialogue.offer_variables(&defaults)?);
+    let not_sent = dialogue.offer_entries()?;
     let environment = survey.source.as_ref().map(|source| source.file.as_path());
     output.result(&Initialised { file: &file, created, environment, not_sent }, String::new)?;
     output
         .note("next: `grey run --dry-run` lists the files, and `grey run COMMAND` runs a command among them");
     Ok(0)
+}
+
+/// Records the answers that the flags give.
+fn record_named(arguments: &InitArguments, root: &Path, output: &Output) -> Result<(), Error> {
+    let open = open_questions(root)?;
+    let mut answered = Vec::new();
+    for (names, answer) in [
+        (&arguments.send, Answer::Send),
+        (&arguments.leave, Answer::Leave),
+        (&arguments.in_place, Answer::InPlace),
+    ] {
+        for name in names {
+            let question = named_question(&open, root, name)?;
+            if answer == Answer::InPlace && !question.is_about_link() {
+                return Err(Error::usage(format!("`{}` is no symlink", harmless(name)))
+                    .hint("write --send or --leave"));
+            }
+            answered.push((question, answer));
+        }
+    }
+    let mut files = std::collections::BTreeSet::new();
+    for (question, answer) in answered {
+        files.insert(decisions::record(&question, answer)?);
+    }
+    output.note(&format!("your answers are in {}", Vec::from_iter(files).join(" and ")));
+    Ok(())
+}
+
+fn named_question(open: &[Question], root: &Path, name: &str) -> Result<Question, Error> {
+    let is_named =
+        |own: &String| own.trim_end_matches('/') == name.trim_start_matches("./").trim_end_matches('/');
+    if let Some(question) = open.iter().find(|question| question.names().iter().any(is_named)) {
+        return Ok(question.clone());
+    }
+    if let Some(variable) = name.strip_prefix('$')
+        && !variable.is_empty()
+        && variable.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    {
+        let subject = Subject::Variable { name: variable.to_owned(), place: String::new() };
+        return Ok(Question { project: root.to_owned(), subject });
+    }
+    let names = Vec::from_iter(open.iter().map(Question::name));
+    let hint = match names.is_empty() {
+        true => "nothing is undecided; to change a decision, edit .greyignore".to_owned(),
+        false => format!("these are undecided: {}", harmless(&names.join(", "))),
+    };
+    Err(Error::usage(format!("`{}` needs no decision in {}", harmless(name), root.display())).hint(hint))
 }
 
 /// The questions about a project. Each one that gets no answer becomes a note with the line to write.
@@ -119,21 +168,21 @@ impl Dialogue<'_> {
         self.can_ask.then(|| answers.find_map(understood))??
     }
 
-    /// Offers the keys of a new file to one that lacks them.
-    fn offer_keys(&self, defaults: &ProjectDefaults) -> Result<(), Error> {
-        for (line, is_set, is_in_table) in [
-            (LIKE_SHELL, defaults.like_shell.is_some(), false),
-            (DOWNLOAD_CACHE, defaults.get("download_cache").is_some(), true),
-        ] {
-            let Some((setting, effect)) = line.split_once('#').filter(|_| !is_set) else { continue };
-            let offer = format!("`{}` ({})", setting.trim(), effect.trim());
-            let chosen = self
-                .ask(&format!("add {offer}?"))
-                .map(|is_wanted| line.replacen("true", &is_wanted.to_string(), 1));
-            if !chosen.map_or(Ok(false), |line| add_default(self.root, &line, is_in_table))? {
-                let place = if is_in_table { "below" } else { "above" };
-                self.output.note(&format!("you can add {offer} {place} [defaults]"));
+    /// Offers the download cache to a file that says nothing about it.
+    fn offer_download_cache(&self, defaults: &ProjectDefaults) -> Result<(), Error> {
+        let Some((setting, effect)) = DOWNLOAD_CACHE.split_once('#') else { return Ok(()) };
+        if defaults.get("download_cache").is_some() {
+            return Ok(());
+        }
+        let offer = format!("`{}` ({})", setting.trim(), effect.trim());
+        let is_added = match self.ask(&format!("add {offer}?")) {
+            Some(is_wanted) => {
+                add_default(self.root, &DOWNLOAD_CACHE.replacen("true", &is_wanted.to_string(), 1))?
             }
+            None => false,
+        };
+        if !is_added {
+            self.output.note(&format!("you can add {offer} below [defaults]"));
         }
         Ok(())
     }
@@ -157,7 +206,7 @@ impl Dialogue<'_> {
             let offer = harmless(&format!("`{}` ({effect})", setting.trim()));
             match self.ask(&format!("set {offer}?")) {
                 Some(false) => {}
-                Some(true) if add_default(self.root, line, true)? => {}
+                Some(true) if add_default(self.root, line)? => {}
                 _ => self.output.note(&format!("you can set {offer} below [defaults]")),
             }
         }
@@ -166,52 +215,26 @@ impl Dialogue<'_> {
 
     /// Returns the entries that stay undecided.
     fn offer_entries(&self) -> Result<Vec<String>, Error> {
-        let entries =
-            self.output.during_blocking("listing the ignored files", || undecided_entries(self.root))?;
-        let mut undecided = Vec::new();
-        for (number, (entry, size_bytes)) in entries.iter().enumerate() {
-            let what = format!("{} ({})", harmless(&entry.shown), shown_size(*size_bytes));
-            let rule = harmless(&String::from_utf8_lossy(&entry.rule));
-            if number >= MAX_ENTRIES {
-                // The next call asks about it.
-            } else if is_env_file(entry) {
-                let path = harmless(&entry.shown);
-                self.output.note(&format!(
-                    "not sent: {what}; --env-file {path} or GREY_ENV_FILE={path} passes its values as secrets, and `{rule}` in .greyignore leaves it out"
-                ));
-            } else if let Some(is_wanted) = self.ask(&format!("Git ignores {what}; send it to tasks?")) {
-                add_rule(self.root, &[if is_wanted { &b"!"[..] } else { b"" }, &entry.rule].concat())?;
-                continue;
-            } else {
-                self.output.note(&format!(
-                    "not sent: {what}; in .greyignore, `!{rule}` sends it, and `{rule}` leaves it out"
-                ));
-            }
-            undecided.push(entry.shown.clone());
+        let mut open =
+            self.output.during_blocking("listing the ignored files", || open_questions(self.root))?;
+        let personal = Personal::read(self.root)?;
+        open.retain(|question| recorded_answer(question, &personal).is_none());
+        if open.is_empty() {
+            return Ok(Vec::new());
         }
-        if let Some(more @ 1..) = entries.len().checked_sub(MAX_ENTRIES) {
-            self.output.note(&format!("not sent: {more} more, which `grey run --dry-run` lists"));
+        let proposed = Vec::from_iter(open.iter().map(|question| question.proposal(false)));
+        let given = if self.can_ask { decisions::ask(&open, &proposed, self.output) } else { None };
+        let Some(given) = given else {
+            self.output.note(&format!(
+                "tasks get these only if you say so:{}\nto record these answers: {}",
+                decisions::screen(&open, &proposed),
+                decisions::settling_command(&open, &proposed)
+            ));
+            return Ok(open.iter().flat_map(Question::names).collect());
+        };
+        for (question, answer) in open.iter().zip(given) {
+            decisions::record(question, answer)?;
         }
-        Ok(undecided)
-    }
-
-    /// Returns the variables that stay undecided.
-    fn offer_variables(&self, defaults: &ProjectDefaults) -> Result<Vec<String>, Error> {
-        let is_set = |name: &str| defaults.get("env").is_some_and(|variables| variables.get(name).is_some());
-        let mut undecided = Vec::new();
-        for (name, value) in undecided_variables(self.root).into_iter().filter(|(name, _)| !is_set(name)) {
-            let entry = variable_entry(self.root, name, &value);
-            let shown = harmless(&entry);
-            let is_decided = match self.ask(&format!("your shell sets {name}; give tasks `{shown}`?")) {
-                Some(true) => add_variable(self.root, &entry)?,
-                Some(false) => add_rule(self.root, format!("${name}").as_bytes()).map(|()| true)?,
-                None => false,
-            };
-            if !is_decided {
-                self.output.note(&format!("not sent: ${name}; `{shown}` in the defaults' `env` sets it, and `${name}` in .greyignore leaves it out"));
-                undecided.push(format!("${name}"));
-            }
-        }
-        Ok(undecided)
+        Ok(Vec::new())
     }
 }

@@ -7,19 +7,20 @@ use std::path::{Path, PathBuf};
 use grey_api::{Client, JobRequest, calls};
 use grey_client::connection::session::Target;
 use grey_client::connection::stop_signals::StopSignals;
-use grey_client::environment::{Environments, advise_job};
+use grey_client::environment::advise_job;
 use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::results::cache::report_cache;
 use grey_client::results::destination::{Destination, with_way_to_results};
 use grey_client::results::together::save_together;
 use grey_client::submission::outputs::keep_changes;
+use grey_client::submission::prepare::Mode;
 use grey_client::submission::{Origin, Sent, Submission};
 use grey_client::system::block_on;
 use grey_client::waiting::bars::while_silent;
 use grey_client::waiting::job::causes;
-use grey_client::{NoticeKind, Progress, Reporter, harmless, units};
+use grey_client::{NoticeKind, Reporter, harmless, units};
 use grey_request::{check_job, limits, names_index};
-use grey_taskfile::{JOB_SUBJECT, RESULTS_SUBJECT, map_by_item, map_lines, map_warning};
+use grey_taskfile::{JOB_SUBJECT, Prepared, RESULTS_SUBJECT, map_by_item, map_lines, map_warning};
 
 use super::run::{TaskArguments, with_options};
 use crate::cli::flags::{ProjectArguments, ReadingArguments};
@@ -55,6 +56,9 @@ pub struct MapArguments {
     /// Do not set $GREY_INDEX, so that --cache still finds a line's result after the line has moved
     #[arg(long, help_heading = RESULTS_SUBJECT)]
     by_item: bool,
+    /// Exit with 0 if there are no items
+    #[arg(long, help_heading = JOB_SUBJECT)]
+    allow_empty: bool,
     /// Items are separated by NUL bytes, as with `find -print0`
     #[arg(long, short = '0', help_heading = JOB_SUBJECT)]
     null: bool,
@@ -118,48 +122,51 @@ fn with_way_back(error: Error, job: &str) -> Error {
 
 pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
-    let flags = arguments.setting.flags(&arguments.task.0, output)?;
+    let flags = arguments.setting.flags(&arguments.task.0, output)?.for_items();
     let items = (lines(arguments)?, if arguments.null { '\0' } else { '\n' });
     warn_of_lines(arguments, &items, output);
-    let mut inputs = arguments.reading.settings().inputs(arguments.results.as_deref(), output);
-    let (mut task, notes) = output.during_blocking("reading the inputs", || {
-        let mut task = flags.request(&arguments.command, &mut inputs)?;
-        map_lines((&mut task, &flags), items, &mut inputs).map(|notes| (task, notes))
-    })?;
-    notes.iter().for_each(|note| output.notify(NoticeKind::DoubtfulJob, note));
-    if task.count == Some(0) {
-        // The results of an earlier run stay, and could pass for new ones.
-        let kind = if results.is_some() { NoticeKind::ResultOutdated } else { NoticeKind::Status };
-        output.notify(kind, "there are no lines, so no job was submitted");
-        return Ok(0);
-    }
-    let environments = Environments::of_flags(&flags, &arguments.command, &arguments.reading.settings())?;
-    map_warning(&task).inspect(|warning| output.notify(NoticeKind::InputsDiffer, warning));
-    if arguments.by_item {
-        map_by_item(&mut task, &inputs).inspect(|note| output.note(note));
-    }
-    let could_follow_items = !arguments.by_item && task.cache.is_some() && !names_index(&task);
-    keep_changes(&mut task);
-    let request = JobRequest {
-        name: task.name.clone().unwrap_or_default(),
+    let job = JobRequest {
         tenant: arguments.tenant.clone(),
         parallel: arguments.parallel,
-        tasks: vec![task],
         ..JobRequest::default()
     };
+    let preparation = arguments.reading.preparation(arguments.results.as_deref(), Mode::Submit, target)?;
+    let mut ready = preparation.run(output, |inputs| {
+        let mut prepared = flags.prepare(&arguments.command, &job, inputs)?;
+        for task in &mut prepared.request.tasks {
+            prepared.notes = map_lines((task, &flags), items.clone(), &mut prepared.inputs)?;
+        }
+        Ok(prepared)
+    })?;
+    let Prepared { request, inputs, notes, .. } = &mut ready.prepared;
+    for note in notes {
+        output.notify(NoticeKind::DoubtfulJob, note);
+    }
+    let task = request.tasks.first_mut().ok_or_else(|| Error::failed("the command has no task"))?;
+    if task.count == Some(0) {
+        if arguments.allow_empty {
+            return Ok(0);
+        }
+        // The results of an earlier run would stay, and pass for new ones.
+        return Err(Error::usage("standard input has no lines, so there are no tasks")
+            .hint("add --allow-empty if that is fine"));
+    }
+    if let Some(pipe) = flags.piped_stdin() {
+        inputs.read_pipe(pipe)?;
+        task.stdin = inputs.stdin.take();
+    }
+    map_warning(task).inspect(|warning| output.notify(NoticeKind::InputsDiffer, warning));
+    if arguments.by_item {
+        map_by_item(task, inputs).inspect(|note| output.note(note));
+    }
+    let could_follow_items = !arguments.by_item && task.cache.is_some() && !names_index(task);
+    keep_changes(task);
     check_job(request.clone()).map_err(|problem| with_options(Error::usage(problem.detail)))?;
-    let submission = Submission {
-        request,
-        inputs,
-        environments,
-        results: results.as_ref(),
-        env_file: arguments.reading.env_file(),
-        origin: Origin::Map,
-    };
+    let submission = Submission::new(ready, &preparation.reading, results.as_ref(), Origin::Map)?;
     block_on(async {
         let sent = submission.send(&arguments.setting.build(), target, output).await?;
         let created = sent.submit(None, true).await.map_err(with_options)?;
-        let Sent { client, request, not_sent, .. } = sent;
+        let Sent { client, request, .. } = sent;
         let (job, mut stops) = (&created.job, StopSignals::watch()?);
         output.note(&format!("{job}: {} task(s) from {} on", created.tasks, created.first_task));
         let ending = async {
@@ -190,7 +197,6 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         if status.counts.failed > 0 {
             causes(&client, job, status.counts.failed, output).await?;
             advise_job(&client, job, &request.tasks, Path::new("."), output).await;
-            not_sent.report_after_failure(output);
         }
         Ok(if status.counts.completed == u64::from(status.tasks) { 0 } else { ANSWER_IS_NO })
     })

@@ -13,13 +13,16 @@ use grey_client::environment::directory_of;
 use grey_client::error::Error;
 use grey_client::files::local_inputs::Reading;
 use grey_client::submission::advice::unsent_program;
+use grey_client::submission::prepare::Ready;
 use grey_client::submission::{Origin, Submission};
 use grey_client::system::block_on;
-use grey_client::{NoticeKind, Progress, Reporter, harmless};
+use grey_client::{NoticeKind, Reporter, harmless};
 use grey_proof::utc;
 use grey_request::Calendar;
+use grey_taskfile::Context;
 use grey_taskfile::Prepared;
 
+use crate::cli::flags::IgnoredArgument;
 use crate::cli::flags::ProjectArguments;
 use crate::cli::output::{Output, table};
 
@@ -105,6 +108,8 @@ pub struct CreateArguments {
     tenant: TenantArgument,
     #[command(flatten)]
     setting: ProjectArguments,
+    #[command(flatten)]
+    ignored: IgnoredArgument,
     /// The program and its arguments, as separate words
     #[arg(last = true, value_name = "COMMAND", required_unless_present = "file")]
     command: Vec<String>,
@@ -167,16 +172,17 @@ fn request<T>(
 }
 
 /// The job of a schedule and its inputs, with the settings of a task file.
-fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Error> {
+fn prepared(arguments: &CreateArguments, target: &Target, output: &Output) -> Result<Ready, Error> {
     if let Some(file) = &arguments.file {
         if file.extension().is_none() && !file.exists() && file.as_os_str() != "-" {
             let error = Error::usage(format!("there is no task file {}", file.display()));
             return Err(error.hint(format!("a command follows `--`, as in `-- {}`", file.display())));
         }
         let defaults = arguments.setting.defaults(directory_of(file), output)?;
-        let mut prepared = output.during_blocking("reading the inputs", || {
-            grey_taskfile::read_in_project(file, Reading::default().inputs(None, output), defaults.as_ref())
-        })?;
+        let context = Context { defaults: defaults.as_ref(), ..Context::default() };
+        let preparation = arguments.ignored.preparation(target)?;
+        let mut ready = preparation.run(output, |inputs| grey_taskfile::read_in(file, inputs, context))?;
+        let prepared = &mut ready.prepared;
         if prepared.request.tasks.is_empty() {
             let error =
                 Error::usage(format!("{} has no tasks now, because `each` has no items", file.display()));
@@ -192,19 +198,25 @@ fn prepared(arguments: &CreateArguments, output: &Output) -> Result<Prepared, Er
                 "each run gets the inputs and items as they are now; --replace sends new ones".to_owned(),
             );
         }
-        return Ok(prepared);
+        return Ok(ready);
     }
     let task = TaskRequest { command: arguments.command.clone(), ..TaskRequest::default() };
     let request = JobRequest { tasks: vec![task], ..JobRequest::default() };
     let mut notes = Vec::from_iter(unsent_program(&arguments.command));
-    if arguments.setting.defaults(std::path::Path::new("."), output).is_ok_and(|defaults| defaults.is_some())
+    if arguments
+        .setting
+        .defaults(std::path::Path::new("."), output)
+        .is_ok_and(|defaults| defaults.is_some_and(|defaults| defaults.has_file()))
     {
         notes.push(
             "the runs get neither the project nor its environment; for those, schedule a task file"
                 .to_owned(),
         );
     }
-    Ok(Prepared { request, notes, ..Prepared::default() })
+    Ok(Ready {
+        prepared: Prepared { request, notes, ..Prepared::default() },
+        shell_variables: Default::default(),
+    })
 }
 
 /// The note for a step such as `*/90`. It starts again with each hour or day, so it is no interval.
@@ -238,7 +250,8 @@ async fn create(
     target: &Target,
     output: &Output,
 ) -> Result<ScheduleStatus, Error> {
-    let mut prepared = prepared(arguments, output)?;
+    let mut ready = prepared(arguments, target, output)?;
+    let prepared = &mut ready.prepared;
     prepared.notes.iter().for_each(|note| output.notify(NoticeKind::DoubtfulJob, note));
     let of_file = prepared.schedule.take().unwrap_or_default();
     let own = |own: &Option<String>, of_file: Option<String>| own.clone().or(of_file);
@@ -247,11 +260,8 @@ async fn create(
         Error::usage("the schedule has no cron expression").hint(hint)
     })?;
     long_step(&cron).iter().chain(&either_day(&cron)).for_each(|note| output.note(note));
-    prepared.request.tenant = arguments.tenant.tenant.clone().or(prepared.request.tenant);
-    let submission = Submission {
-        origin: Origin::Schedule,
-        ..Submission::of_file(prepared, &Reading::default(), None, None)?
-    };
+    prepared.request.tenant = arguments.tenant.tenant.clone().or(prepared.request.tenant.take());
+    let submission = Submission::new(ready, &Reading::default(), None, Origin::Schedule)?;
     let sent = submission.send(&arguments.setting.build(), target, output).await?;
     let zone = own(&arguments.zone, of_file.zone);
     let since_ms = arguments.since.map(|since| since.time_ms(&cron, zone.as_deref()));

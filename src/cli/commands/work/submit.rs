@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use grey_api::{Client, JobRequest, StreamedJob, TaskRequest};
 use grey_client::connection::names::Selection;
 use grey_client::connection::session::{Target, connect};
+use grey_client::connection::submit::Keyed;
 use grey_client::connection::submit::submit_job;
 use grey_client::environment::{Environments, advise_job, directory_of};
 use grey_client::error::{ANSWER_IS_NO, Error, INTERRUPTED};
@@ -19,13 +20,14 @@ use grey_client::results::messages::warn_of_results;
 use grey_client::results::stages::{Pipeline, save_stages};
 use grey_client::submission::dry_run::stages;
 use grey_client::submission::env_file::EnvFile;
+use grey_client::submission::prepare::{Mode, Ready};
 use grey_client::submission::standard_input::StandardInput;
 use grey_client::submission::stream::StreamSettings;
-use grey_client::submission::{Sent, Submission, stream};
+use grey_client::submission::{Origin, Sent, Submission, stream};
 use grey_client::system::{block_on, interrupts};
 use grey_client::{NoticeKind, Progress, Reporter, units};
 use grey_inputs::Inputs;
-use grey_taskfile::{DEFAULTS_FILE, FILES_SUBJECT, PipedFile, Prepared, ProjectDefaults};
+use grey_taskfile::{Context, DEFAULTS_FILE, FILES_SUBJECT, PipedFile, Prepared, ProjectDefaults};
 use serde::Serialize;
 
 use super::dry_run;
@@ -150,12 +152,17 @@ impl SubmitArguments {
     }
 
     /// Reads the task file with the defaults of its project.
-    fn prepare(&self, source: &Source, inputs: Inputs, output: &Output) -> Result<Prepared, Error> {
-        let defaults = self.defaults(output)?;
-        Ok(output.during_blocking("reading the inputs", || match source {
-            Source::PipedFile(piped) => grey_taskfile::read_piped(piped, inputs, defaults.as_ref()),
-            _ => grey_taskfile::read_in_project(&self.file, inputs, defaults.as_ref()),
-        })?)
+    fn prepare(
+        &self,
+        source: &Source,
+        defaults: Option<&ProjectDefaults>,
+        inputs: Inputs,
+    ) -> Result<Prepared, grey_inputs::Error> {
+        let context = Context { defaults, cache: self.cache.as_deref(), ..Context::default() };
+        match source {
+            Source::PipedFile(piped) => grey_taskfile::read_piped(piped, inputs, context),
+            _ => grey_taskfile::read_in(&self.file, inputs, context),
+        }
     }
 }
 
@@ -166,10 +173,13 @@ fn check(arguments: &SubmitArguments, target: &Target, output: &Output) -> Resul
     let checked = Source::of(file).and_then(|source| match source {
         Source::Lines(lines) => output.during_blocking("checking the tasks", || stream::check(lines, file)),
         source => {
-            let prepared =
-                arguments.prepare(&source, reading.inputs(None, output).without_content(), output)?;
+            let defaults = arguments.defaults(output)?;
+            let inputs = reading.inputs(None, output).without_content();
+            let prepared = output.during_blocking("reading the inputs", || {
+                arguments.prepare(&source, defaults.as_ref(), inputs)
+            })?;
             prepared.notes.iter().for_each(|note| output.notify(NoticeKind::DoubtfulJob, note));
-            Environments::of_file(&prepared, &reading)?.describe(target, output)?;
+            Environments::of(&prepared, &reading)?.describe(target, output)?;
             Ok(prepared.request.tasks.iter().map(|task| u64::from(task.tasks())).sum())
         }
     });
@@ -226,25 +236,20 @@ fn check_stream_options(arguments: &SubmitArguments) -> Result<(), Error> {
 fn read(
     arguments: &SubmitArguments,
     source: &Source,
-    is_preview: bool,
+    mode: Mode,
+    target: &Target,
     output: &Output,
-) -> Result<Prepared, Error> {
-    let inputs = arguments.reading.settings().inputs(arguments.results.as_deref(), output);
-    let inputs = if is_preview { inputs.previewing() } else { inputs };
-    let mut prepared = arguments.prepare(source, inputs, output).map_err(|error| match source {
+) -> Result<Ready, Error> {
+    let defaults = arguments.defaults(output)?;
+    let preparation = arguments.reading.preparation(arguments.results.as_deref(), mode, target)?;
+    let ready = preparation.run(output, |inputs| arguments.prepare(source, defaults.as_ref(), inputs));
+    let mut ready = ready.map_err(|error| match source {
         Source::File if !arguments.file.exists() => no_file(error, arguments),
         _ => error,
     })?;
-    let cache = arguments.cache.as_deref();
-    let is_changed = |task: &&mut grey_api::TaskRequest| match task.cache.as_deref() {
-        None => true,
-        Some(own) => cache == Some("refresh") && own != "off",
-    };
-    for task in prepared.request.tasks.iter_mut().filter(is_changed) {
-        task.cache = cache.map(str::to_owned);
-    }
-    prepared.request.tenant = arguments.tenant.clone().or(prepared.request.tenant);
-    Ok(prepared)
+    let request = &mut ready.prepared.request;
+    request.tenant = arguments.tenant.clone().or(request.tenant.take());
+    Ok(ready)
 }
 
 /// Submits a task file.
@@ -259,18 +264,16 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         return stream(lines, arguments, target, output);
     }
     let results = arguments.results.as_deref().map(Destination::of).transpose()?;
-    let mut prepared = read(arguments, &source, arguments.dry_run, output)?;
+    let mode = if arguments.dry_run { Mode::Preview } else { Mode::Submit };
+    let mut ready = read(arguments, &source, mode, target, output)?;
+    let prepared = &mut ready.prepared;
     prepared.notes.iter().for_each(|note| output.notify(NoticeKind::DoubtfulJob, note));
     let reading = arguments.reading.settings();
     if arguments.dry_run {
-        Environments::of_file(&prepared, &reading)?.describe(target, output)?;
+        Environments::of(prepared, &reading)?.describe(target, output)?;
         let with_digests = || {
-            Submission::of_file(
-                read(arguments, &source, false, output)?,
-                &reading,
-                results.as_ref(),
-                arguments.reading.env_file(),
-            )
+            let ready = read(arguments, &source, Mode::DryRun, target, output)?;
+            Submission::new(ready, &reading, results.as_ref(), Origin::Submit)
         };
         let stages = stages(&prepared.request, with_digests, &arguments.setting.build(), target, output)?;
         return dry_run::print_with_stages(&prepared.inputs, &stages, output);
@@ -291,14 +294,14 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         has_all_tasks: Some(true),
         rehashes: reading.rehashes(),
     });
-    let submission = Submission::of_file(prepared, &reading, results.as_ref(), arguments.reading.env_file())?;
+    let submission = Submission::new(ready, &reading, results.as_ref(), Origin::Submit)?;
     if submission.request.tasks.is_empty() {
         return nothing(arguments, submission.request, target, output);
     }
     block_on(async {
         let sent = submission.send(&arguments.setting.build(), target, output).await?;
         let created = sent.submit(arguments.key.as_deref(), arguments.wait).await?;
-        let Sent { client, request, not_sent, .. } = sent;
+        let Sent { client, request, .. } = sent;
         let grows = request.tasks.iter().any(|task| task.items_from.is_some());
         let least = if grows { "at least " } else { "" };
         let text =
@@ -329,7 +332,6 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         finish(results.as_ref(), output)?;
         if status != 0 {
             advise_job(&client, &created.job, &request.tasks, directory_of(&arguments.file), output).await;
-            not_sent.report_after_failure(output);
             output.note(&format!("next: {}", next_step(&client, &created.job).await?));
         }
         Ok(status)
@@ -403,7 +405,8 @@ fn nothing(
         let request = JobRequest { tasks: vec![task], tenant, ..request };
         let created = block_on(async {
             let client = connect(target, output).await?;
-            submit_job(target, &client, &request, arguments.key.as_deref(), false, output).await
+            let keyed = arguments.key.as_deref().map(|key| Keyed { key, fingerprint: None });
+            submit_job(target, &client, &request, keyed.as_ref(), false, output).await
         })?;
         output.result(&created, || format!("{}\n", created.job))?;
         output.note(&format!("there are no tasks, so {} has only one that does nothing", created.job));
@@ -423,7 +426,7 @@ fn stream(
     target: &Target,
     output: &Output,
 ) -> Result<u8, Error> {
-    if arguments.defaults(output)?.is_some() {
+    if arguments.defaults(output)?.is_some_and(|defaults| defaults.has_file()) {
         output.note(&format!("a stream of tasks sends no files, so {DEFAULTS_FILE} does not apply to it"));
     }
     block_on(async {

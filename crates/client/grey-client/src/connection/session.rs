@@ -117,6 +117,18 @@ impl Target {
         }
     }
 
+    pub fn is_local(&self) -> bool {
+        matches!(self, Target::Local(..))
+    }
+
+    /// A text that tells this cluster from the user's others.
+    pub fn place(&self) -> String {
+        match self {
+            Target::Remote(remote) => remote.address.to_string(),
+            Target::Local(directory, _) => directory.display().to_string(),
+        }
+    }
+
     /// Default tenant for submissions, if neither the command nor the task file names one.
     pub fn tenant(&self) -> Option<String> {
         let set = std::env::var(grey_variables::TENANT).ok().filter(|tenant| !tenant.is_empty());

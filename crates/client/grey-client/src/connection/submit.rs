@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClientError, ErrorCode, JobCreated, JobRequest, calls};
-use grey_request::{BUILDS_LABEL, COMMIT_LABELS};
+use grey_api::{Client, JobCreated, JobRequest, calls};
 
 use super::names::{Names, Purpose, kind_of_id};
 use super::retry::{again, has_ended};
@@ -29,22 +28,11 @@ async fn with_ids<'a>(request: &'a JobRequest, names: Names<'_>) -> Result<Cow<'
     Ok(Cow::Owned(request))
 }
 
-/// The request with the commit of the job that has its key, if that is another one. A new commit with the same files
-/// does not make another submission.
-async fn with_earlier_commit(
-    client: &Client,
-    request: &JobRequest,
-    error: &ClientError,
-) -> Option<JobRequest> {
-    let conflict = error.problem().filter(|problem| problem.code == ErrorCode::IdempotencyConflict)?;
-    let job = conflict.job.as_deref()?;
-    let (mut earlier, mut labels) =
-        (client.call(calls::get_job(job)).await.ok()?.labels, request.labels.clone());
-    for label in COMMIT_LABELS.into_iter().chain([BUILDS_LABEL]) {
-        labels.remove(label);
-        labels.extend(earlier.remove_entry(label));
-    }
-    (labels != request.labels).then(|| JobRequest { labels, ..request.clone() })
+/// An idempotency key, with the text by which the cluster recognises a repetition of the request.
+pub struct Keyed<'a> {
+    pub key: &'a str,
+    /// Without one, the cluster compares the whole request.
+    pub fingerprint: Option<String>,
 }
 
 /// Submits a job under a key, a random one unless one is given. Retries until the cluster accepts or refuses
@@ -54,24 +42,23 @@ pub async fn submit_job(
     target: &Target,
     client: &Client,
     request: &JobRequest,
-    key: Option<&str>,
+    keyed: Option<&Keyed<'_>>,
     waits: bool,
     reporter: &dyn Reporter,
 ) -> Result<JobCreated, Error> {
-    let key = key.map_or_else(fresh_key, |key| Ok(key.to_owned()))?;
-    let mut request = with_ids(request, Names { client, target, reporter }).await?;
+    let key = keyed.map_or_else(fresh_key, |keyed| Ok(keyed.key.to_owned()))?;
+    let fingerprint = keyed.and_then(|keyed| keyed.fingerprint.as_deref());
+    let request = with_ids(request, Names { client, target, reporter }).await?;
     let (mut tries, begun) = (0, Instant::now());
     loop {
-        match client.call(calls::submit_job(&request, Some(&key)).refuse_unplaceable(waits)).await {
+        let call =
+            calls::submit_job(&request, Some(&key)).refuse_unplaceable(waits).with_fingerprint(fingerprint);
+        match client.call(call).await {
             Ok(created) => {
                 warn_of(&created.notes, reporter);
                 return Ok(created);
             }
             Err(error) => {
-                if let Some(repeated) = with_earlier_commit(client, &request, &error).await {
-                    request = Cow::Owned(repeated);
-                    continue;
-                }
                 // The client has already retried a refused request for this long.
                 if error.problem().is_some() && begun.elapsed() >= REFUSED_FOR {
                     return Err(error.into());

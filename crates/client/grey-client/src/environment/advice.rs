@@ -74,8 +74,8 @@ async fn advise_in(
     }
     reporter.note(&if asked.environment_layers.is_empty() {
         format!(
-            "the task ran without the packages of {}; after `grey init`, tasks get them and your files, as they do with \
-             --project . --environment auto",
+            "the task ran without the packages of {}; --project . --environment auto brings them and your files, and \
+             `grey init` makes that the default",
             file_name(&source.file)
         )
     } else if is_launcher {

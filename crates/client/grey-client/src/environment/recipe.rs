@@ -82,6 +82,11 @@ pub(super) fn source(wanted: &WantedEnvironment, command: &[String]) -> Result<O
                 found().map_err(|error| error.hint("`environment = \"none\"` runs tasks without one"))?;
             Ok(found.filter(is_locked))
         }
+        EnvironmentChoice::IfAtTop => {
+            let top = project.unwrap_or(&wanted.directory);
+            let found = Source::find(top, Some(top), &[]).map_err(wrong);
+            found.map_err(|error| error.hint("--environment none runs the task without one"))
+        }
         EnvironmentChoice::Auto => found()?.map(Some).ok_or_else(|| {
             let directory = wanted.directory.canonicalize().unwrap_or_default();
             wrong(format!(
@@ -132,6 +137,10 @@ pub(super) fn audit(
 ) -> Result<Audit, Error> {
     let has_project = is_sent(source, wanted);
     let walk = &walk_of(walk, has_project);
+    // No build makes the layer of launchers. Its bytes follow from the source, so they must never change.
+    let launchers = grey_environment::launchers(source, &selection(wanted), has_project).ok();
+    let launchers = Vec::from_iter(launchers.map(|archive| Digest::of(&archive)));
+    let layers = layers.strip_suffix(launchers.as_slice()).unwrap_or(layers);
     Auditor { source, choices: &choices(wanted), walk, has_project, builds, documents }
         .audit(layers)
         .map_err(wrong)

@@ -7,7 +7,7 @@ use grey_api::{BlobRequest, Client, JobRequest, TaskRequest, calls};
 use grey_environment::{Audit, SignedBuild, Source};
 use grey_files::Walk;
 use grey_proof::Digest;
-use grey_taskfile::{EnvironmentChoice, FlaggedTask, Prepared, WantedEnvironment};
+use grey_taskfile::{EnvironmentChoice, Prepared, WantedEnvironment};
 
 use super::builder::{Builder, Mode, Site};
 use super::recipe::{self, Built, Recipe};
@@ -43,29 +43,13 @@ pub struct Environments {
 }
 
 impl Environments {
-    /// The environment of a job whose only task these flags describe.
-    pub fn of_flags(
-        flags: &FlaggedTask,
-        command: &[String],
-        reading: &Reading,
-    ) -> Result<Environments, Error> {
+    /// Checks the sources of the environments that a job asks for.
+    pub fn of(prepared: &Prepared, reading: &Reading) -> Result<Environments, Error> {
         let mut found = Environments {
             all: BTreeMap::new(),
             rehashes: reading.rehashes(),
-            is_like_shell: flags.is_like_shell(),
+            is_like_shell: prepared.is_like_shell,
         };
-        if let Some(wanted) = flags.environment()? {
-            found.add((0, command), &wanted, || Walk {
-                is_confined: flags.has_unnamed_project(),
-                ..reading.walk(None)
-            })?;
-        }
-        Ok(found)
-    }
-
-    pub fn of_file(prepared: &Prepared, reading: &Reading) -> Result<Environments, Error> {
-        let mut found =
-            Environments { all: BTreeMap::new(), rehashes: reading.rehashes(), is_like_shell: false };
         for (position, wanted) in &prepared.environments {
             let command = prepared.request.tasks.get(*position).map_or(&[][..], |task| &task.command);
             let walk = || prepared.inputs.walk_of(wanted.project.as_deref().unwrap_or(Path::new("")));
@@ -96,7 +80,7 @@ impl Environments {
     pub fn describe(&self, target: &Target, reporter: &dyn Reporter) -> Result<(), Error> {
         for ((wanted, _), Shared { source, walk, .. }) in &self.all {
             let path = match source {
-                Some(source) => Recipe::read(source, wanted, walk, is_local(target), false)
+                Some(source) => Recipe::read(source, wanted, walk, target.is_local(), false)
                     .map(|_| source.file.clone())?,
                 None => local::find(wanted, false)?.prefix,
             };
@@ -204,7 +188,7 @@ impl Environments {
                     (Some(known), _) => by_placement.swap_remove(known).1,
                     (None, Some(source)) => {
                         let recipe =
-                            Recipe::read(source, wanted, walk, is_local(target), mode == Mode::Refresh)?;
+                            Recipe::read(source, wanted, walk, target.is_local(), mode == Mode::Refresh)?;
                         if has_gpus {
                             recipe.check_for_gpus(reporter)?;
                         }
@@ -235,8 +219,4 @@ fn stand_in(number: usize) -> Digest {
 
 fn wants_gpu(task: &TaskRequest) -> bool {
     grey_request::devices(task).unwrap_or_default().0.iter().any(|kind| kind.name == "gpu")
-}
-
-fn is_local(target: &Target) -> bool {
-    matches!(target, Target::Local(_, _))
 }

@@ -1,8 +1,9 @@
 //! The way in which a command reads local files.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-use grey_files::Walk;
+use grey_files::{Decided, Walk};
 use grey_inputs::{Checkout, Inputs, LocalSettings};
 
 use super::object_storage::remote_inputs;
@@ -24,7 +25,7 @@ pub fn is_set(variable: &str) -> bool {
 }
 
 /// The real path of a directory for results, if it exists.
-fn real(results: Option<&Path>) -> Option<std::path::PathBuf> {
+fn real(results: Option<&Path>) -> Option<PathBuf> {
     results?.canonicalize().ok()
 }
 
@@ -37,17 +38,27 @@ impl Reading {
         Walk {
             results: real(results),
             keeps_links: self.keep_links || is_set(grey_variables::KEEP_LINKS),
+            holds_back_secrets: true,
             ..Walk::default()
         }
     }
 
     /// Empty inputs for a command that fetches its results to this directory.
     pub fn inputs(&self, results: Option<&Path>, reporter: &dyn Reporter) -> Inputs {
-        remote_inputs(reporter).reading(LocalSettings {
+        remote_inputs(reporter).reading(self.settings(results, BTreeMap::new()))
+    }
+
+    pub(crate) fn settings(
+        &self,
+        results: Option<&Path>,
+        decided: BTreeMap<PathBuf, Decided>,
+    ) -> LocalSettings {
+        LocalSettings {
             walk: self.walk(results),
             digest_cache: cache_directory().map(|cache| cache.join("digests")),
             rehashes: self.rehashes(),
-        })
+            decided,
+        }
     }
 }
 

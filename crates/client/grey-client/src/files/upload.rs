@@ -148,7 +148,7 @@ async fn send_missing(inputs: &Inputs, client: &Client, sent: &Sent) -> Result<u
             missing.push((digest, received_bytes, answer.has_bucket));
         }
     }
-    let count = missing.len();
+    let count = missing.iter().filter(|(digest, ..)| !inputs.is_time_list(digest)).count();
     let stored =
         send_small(inputs, client, missing.iter().map(|(digest, ..)| digest.clone()).collect(), sent).await?;
     missing.retain(|(digest, ..)| !stored.contains(digest));

@@ -103,6 +103,13 @@ impl Destination {
         }
     }
 
+    /// Tells the cluster from which the results will come.
+    pub fn note_cluster(&self, target: &crate::connection::session::Target) {
+        if let Destination::Directory(landing, _) = self {
+            landing.set_cluster(target.place());
+        }
+    }
+
     /// Tells that the results are those of a job that an earlier command has submitted.
     pub async fn note_earlier_job(&self, client: &Client, job: &str) {
         // Without the time, files that were changed since count as older ones, which are kept, too.

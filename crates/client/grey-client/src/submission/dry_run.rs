@@ -56,7 +56,7 @@ pub fn stages<'a>(
         return Ok(without_lookup(job, true, "the cache is empty"));
     }
     let mut submission = read()?;
-    submission.complete(target, reporter)?;
+    submission.complete(target, reporter);
     let Submission { request, inputs, environments, .. } = submission;
     let lists = request.tasks.iter().filter_map(|task| {
         let digest = &task.items.as_ref()?.digest;

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use grey_api::TaskRequest;
 use grey_inputs::read_bounded;
 use grey_io::text;
+use grey_taskfile::variables::is_assigned;
 
-use super::not_sent::sets;
+use super::variables::sets;
 use crate::error::Error;
-use crate::{NoticeKind, Reporter, harmless};
+use crate::harmless;
 
 const VARIABLE: &str = grey_variables::ENV_FILE;
 /// The limit of the file, and of its values after their references are replaced.
@@ -34,12 +35,7 @@ impl EnvFile {
     }
 
     /// Gives the tasks the variables that they do not set themselves. Returns the real path of the file, if it exists.
-    pub(super) fn apply(
-        &self,
-        tasks: &mut [TaskRequest],
-        project: &Path,
-        reporter: &dyn Reporter,
-    ) -> Result<Option<PathBuf>, Error> {
+    pub(super) fn apply(&self, tasks: &mut [TaskRequest], project: &Path) -> Result<Option<PathBuf>, Error> {
         let path = match self {
             EnvFile::Named(path) => path.clone(),
             EnvFile::OfShell(path) if project.join(path).is_file() => project.join(path),
@@ -48,27 +44,23 @@ impl EnvFile {
         let refused = |reason: String| Error::usage(format!("{}: {reason}", path.display()));
         let text = text::decode(read_bounded(&path, MAX_BYTES as u64)?)
             .map_err(|error| refused(error.to_string()))?;
-        let mut variables = parse(&text, &|name| std::env::var_os(name).is_some()).map_err(refused)?;
-        for (name, _) in variables.extract_if(.., |name, _| name.starts_with("GREY_")) {
-            let text = format!(
-                "{} of {} is not passed, because Grey sets such variables itself",
-                harmless(&name),
-                path.display()
-            );
-            reporter.notify(NoticeKind::SettingIgnored, &text);
-        }
+        let variables = parse(&text, &|name| std::env::var_os(name).is_some()).map_err(refused)?;
         for (name, value) in &variables {
-            let mut lacking = tasks.iter_mut().filter(|task| !sets(task, name)).peekable();
-            // In a shell, python-dotenv would prefer the shell's value.
-            if lacking.peek().is_some() && std::env::var_os(name).is_some_and(|here| here != value.as_str()) {
-                let name = harmless(name);
-                let text = format!(
-                    "tasks get {name} from {}, not the value of this shell; --secret-env {name} passes that",
-                    path.display()
-                );
-                reporter.notify(NoticeKind::InputsDiffer, &text);
+            for task in tasks.iter_mut() {
+                // As with python-dotenv, the file gives only defaults.
+                if sets(task, name) || is_assigned(task, name) {
+                    continue;
+                }
+                // python-dotenv would prefer the shell's value. But the file may come from somebody else, and must not
+                // be able to fetch that.
+                if std::env::var_os(name).is_some_and(|here| here != value.as_str()) {
+                    let name = harmless(name);
+                    return Err(refused(format!("it sets {name}, and this shell has another value")).hint(format!(
+                        "--secret-env {name} passes that of the shell, and `unset {name}` that of the file"
+                    )));
+                }
+                task.secret_env.insert(name.clone(), value.clone());
             }
-            lacking.for_each(|task| drop(task.secret_env.insert(name.clone(), value.clone())));
         }
         // The file may be a symlink, which the project knows by its own path.
         let real =
@@ -147,6 +139,10 @@ fn quoted(rest: &mut &str, quote: char) -> Option<String> {
                 ('n', '"') => value.push('\n'),
                 ('r', '"') => value.push('\r'),
                 ('t', '"') => value.push('\t'),
+                ('a', '"') => value.push('\u{7}'),
+                ('b', '"') => value.push('\u{8}'),
+                ('f', '"') => value.push('\u{c}'),
+                ('v', '"') => value.push('\u{b}'),
                 (letter, _) => value.extend(['\\', letter]),
             },
             letter if letter == quote => break,

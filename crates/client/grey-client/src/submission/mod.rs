@@ -5,25 +5,27 @@ pub mod dry_run;
 pub mod env_file;
 mod evidence;
 mod file_times;
-pub mod not_sent;
 pub mod outputs;
+pub mod prepare;
 pub mod standard_input;
 pub mod stream;
+mod unsent;
+mod variables;
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 
-use env_file::EnvFile;
 use file_times::warn_of_file_times;
 use grey_api::{Client, JobCreated, JobRequest, ScheduleRequest, ScheduleStatus, TaskRequest, calls};
 use grey_inputs::Inputs;
-use grey_request::must_be_repeatable;
+use grey_proof::Digest;
+use grey_request::{BUILDS_LABEL, COMMIT_LABELS};
 use grey_taskfile::Prepared;
-use not_sent::NotSent;
 use outputs::{has_project, keep_changes, keep_unasked_changes, keeps_changes, raise_output_limit};
+use prepare::Ready;
 
 use crate::Reporter;
 use crate::connection::session::{Target, connect};
-use crate::connection::submit::{note_duplicate, submit_job, warn_of};
+use crate::connection::submit::{Keyed, note_duplicate, submit_job, warn_of};
 use crate::environment::{BuildSettings, Environments};
 use crate::error::Error;
 use crate::files::local_inputs::Reading;
@@ -35,8 +37,6 @@ use crate::results::destination::Destination;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     Run,
-    /// The same in a project with the key `like_shell`.
-    RunLikeShell,
     Map,
     Submit,
     Schedule,
@@ -50,47 +50,40 @@ pub struct Submission<'a> {
     pub environments: Environments,
     /// The place to which the command will fetch the results.
     pub results: Option<&'a Destination>,
-    pub env_file: Option<EnvFile>,
-    pub origin: Origin,
+    origin: Origin,
+    is_like_shell: bool,
+    shell_variables: BTreeSet<String>,
 }
 
 impl<'a> Submission<'a> {
-    pub fn of_file(
-        prepared: Prepared,
+    pub fn new(
+        Ready { prepared, shell_variables }: Ready,
         reading: &Reading,
         results: Option<&'a Destination>,
-        env_file: Option<EnvFile>,
+        origin: Origin,
     ) -> Result<Submission<'a>, Error> {
-        let environments = Environments::of_file(&prepared, reading)?;
-        let Prepared { request, inputs, .. } = prepared;
-        Ok(Submission { request, inputs, environments, results, env_file, origin: Origin::Submit })
+        let environments = Environments::of(&prepared, reading)?;
+        let Prepared { request, inputs, is_like_shell, .. } = prepared;
+        Ok(Submission { request, inputs, environments, results, origin, is_like_shell, shell_variables })
     }
 
-    /// Completes the request. Cache keys depend on these steps, so a dry run takes them, too. Returns the real path of
-    /// the file with variables.
-    fn complete(&mut self, target: &Target, reporter: &dyn Reporter) -> Result<Option<PathBuf>, Error> {
+    /// Says which files the tasks keep. Cache keys depend on these steps, so a dry run takes them, too.
+    fn complete(&mut self, target: &Target, reporter: &dyn Reporter) {
         let JobRequest { tenant, tasks, .. } = &mut self.request;
         *tenant = tenant.take().or_else(|| target.tenant());
-        let project =
-            tasks.iter().find_map(|task| Some(self.inputs.project_of(task)?.0)).unwrap_or_else(|| ".".into());
-        let env_file =
-            self.env_file.as_ref().map(|file| file.apply(tasks, &project, reporter)).transpose()?;
         match self.results {
             Some(_) => tasks.iter_mut().filter(|task| has_project(task)).for_each(keep_changes),
             None => keep_unasked_changes(tasks),
         }
-        if self.origin == Origin::RunLikeShell {
-            let is_into_project = self
-                .inputs
-                .results_directory()
-                .is_some_and(|results| project.canonicalize().is_ok_and(|project| project == results));
+        if self.origin == Origin::Run && self.is_like_shell {
             for task in tasks.iter_mut() {
-                task.list_changes = is_into_project;
-                task.input_times = if must_be_repeatable(task) { None } else { self.inputs.add_times(task) };
+                let project =
+                    self.inputs.project_of(task).and_then(|(project, _)| project.canonicalize().ok());
+                task.list_changes =
+                    project.is_some() && project.as_deref() == self.inputs.results_directory();
             }
         }
         restrict_cache(tasks, &self.inputs, reporter);
-        Ok(env_file.flatten())
     }
 
     /// Warns where the tasks will see other files than a shell, connects, uploads the files, and builds the environments.
@@ -100,9 +93,10 @@ impl<'a> Submission<'a> {
         target: &'a Target,
         reporter: &'a dyn Reporter,
     ) -> Result<Sent<'a>, Error> {
-        let env_file = self.complete(target, reporter)?;
-        let Submission { mut request, inputs, environments, results, origin, .. } = self;
+        self.complete(target, reporter);
+        let Submission { mut request, inputs, environments, results, origin, shell_variables, .. } = self;
         if let Some(results) = results {
+            results.note_cluster(target);
             // The files of a task file land in a directory for their task or stage.
             results.note_inputs(&inputs, origin != Origin::Submit && request.tasks.iter().all(keeps_changes));
         }
@@ -111,8 +105,6 @@ impl<'a> Submission<'a> {
         {
             landing.warn_of_old_targets(reporter);
         }
-        let not_sent = NotSent::of(&request.tasks, &inputs, env_file.as_deref());
-        not_sent.report(reporter);
         warn_of_file_times(&request.tasks, reporter);
         if let Some(results) = results {
             results.check().await?;
@@ -121,7 +113,10 @@ impl<'a> Submission<'a> {
         client.act_for(request.tenant.as_deref());
         upload::send(&inputs, &client, reporter).await?;
         let built = environments.provide(&mut request, build, target, &client, reporter).await?;
-        let gaps = evidence::record(&mut request, &inputs, &built, reporter);
+        let mut gaps = evidence::record(&mut request, &inputs, &built, reporter);
+        if !shell_variables.is_empty() {
+            gaps.insert("`kind = \"command\"` gives its tasks variables of this shell".to_owned());
+        }
         if origin == Origin::Submit {
             evidence::report(&request, gaps, reporter);
         }
@@ -131,7 +126,7 @@ impl<'a> Submission<'a> {
         raise_output_limit(&mut request, is_chosen, &client).await;
         // Retries would wait for room in the quota.
         let client = if request.within_quota { client.with_retries(None) } else { client };
-        Ok(Sent { client, request, not_sent, inputs, target, reporter })
+        Ok(Sent { client, request, shell_variables, inputs, target, reporter })
     }
 }
 
@@ -139,7 +134,7 @@ impl<'a> Submission<'a> {
 pub struct Sent<'a> {
     pub client: Client,
     pub request: JobRequest,
-    pub not_sent: NotSent,
+    shell_variables: BTreeSet<String>,
     inputs: Inputs,
     target: &'a Target,
     reporter: &'a dyn Reporter,
@@ -150,10 +145,25 @@ impl Sent<'_> {
     /// refused.
     pub async fn submit(&self, key: Option<&str>, waits: bool) -> Result<JobCreated, Error> {
         let Sent { client, request, inputs, target, reporter, .. } = self;
-        let submit = async || submit_job(target, client, request, key, waits, *reporter).await;
+        let keyed = key.map(|key| Keyed { key, fingerprint: Some(self.fingerprint()) });
+        let submit = async || submit_job(target, client, request, keyed.as_ref(), waits, *reporter).await;
         let created = upload::resending(inputs, client, *reporter, submit).await?;
         note_duplicate(&created, *reporter);
         Ok(created)
+    }
+
+    /// A digest of the job without the parts that differ between two runs of one script, as in a fresh clone.
+    fn fingerprint(&self) -> String {
+        let mut request = self.request.clone();
+        for label in COMMIT_LABELS.into_iter().chain([BUILDS_LABEL]) {
+            request.labels.remove(label);
+        }
+        for task in &mut request.tasks {
+            task.input_times = None;
+            task.env.retain(|name, _| !self.shell_variables.contains(name));
+            task.secret_env.retain(|name, _| !self.shell_variables.contains(name));
+        }
+        Digest::of(&serde_json::to_vec(&request).unwrap_or_default()).to_string()
     }
 
     /// Makes the job that of a schedule.

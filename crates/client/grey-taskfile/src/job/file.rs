@@ -7,12 +7,10 @@ use grey_document::{problems, syntax};
 use grey_inputs::{Error, Inputs, read_bounded};
 use grey_io::text;
 
-use super::builder::{Job, Prepared, build};
+use super::builder::{Builder, Context, Job, Prepared};
 use super::other_tools;
-use super::released::Rules;
 use crate::keys::reader::Reader;
 use crate::keys::tables::JOB;
-use crate::project::ProjectDefaults;
 
 /// The most bytes of a task file.
 pub const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
@@ -24,16 +22,12 @@ pub struct PipedFile {
     pub text: String,
 }
 
-/// Reads a task file from standard input, as [`read_in_project`] does. Its paths start at the current directory.
+/// Reads a task file from standard input, as [`read_in`] does. Its paths start at the current directory.
 ///
 /// # Errors
 /// All problems of the file.
-pub fn read_piped(
-    file: &PipedFile,
-    inputs: Inputs,
-    defaults: Option<&ProjectDefaults>,
-) -> Result<Prepared, Error> {
-    prepare(Path::new("-"), file.format, &file.text, inputs, defaults, Rules::Present)
+pub fn read_piped(file: &PipedFile, inputs: Inputs, context: Context<'_>) -> Result<Prepared, Error> {
+    prepare(Path::new("-"), file.format, &file.text, inputs, context)
 }
 
 /// The error for standard input with a job of another system.
@@ -46,31 +40,14 @@ pub fn of_other_system(text: &str) -> Option<Error> {
 /// # Errors
 /// All problems of the file.
 pub fn read(path: &Path, inputs: Inputs) -> Result<Prepared, Error> {
-    read_in_project(path, inputs, None)
+    read_in(path, inputs, Context::default())
 }
 
-/// Like [`read`], with the defaults of the project as seen from the file's directory.
+/// Like [`read`], with the defaults of a project.
 ///
 /// # Errors
 /// All problems of the file.
-pub fn read_in_project(
-    path: &Path,
-    inputs: Inputs,
-    defaults: Option<&ProjectDefaults>,
-) -> Result<Prepared, Error> {
-    read_by_rules(path, inputs, defaults, Rules::Present)
-}
-
-/// Like [`read_in_project`], for the verification of a job that may have run by earlier rules.
-///
-/// # Errors
-/// All problems of the file.
-pub fn read_by_rules(
-    path: &Path,
-    inputs: Inputs,
-    defaults: Option<&ProjectDefaults>,
-    rules: Rules,
-) -> Result<Prepared, Error> {
+pub fn read_in(path: &Path, inputs: Inputs, context: Context<'_>) -> Result<Prepared, Error> {
     let bytes = read_bounded(path, MAX_FILE_BYTES)?;
     inputs.note_task_file(path, &bytes);
     let shown = path.display();
@@ -93,7 +70,7 @@ pub fn read_by_rules(
             }
         })
     })?;
-    prepare(path, format, &text, inputs, defaults, rules)
+    prepare(path, format, &text, inputs, context)
 }
 
 /// Makes a job of the text of a task file. `path` is its name in errors, and its directory that of relative paths.
@@ -102,8 +79,7 @@ fn prepare(
     format: Format,
     text: &str,
     inputs: Inputs,
-    defaults: Option<&ProjectDefaults>,
-    rules: Rules,
+    context: Context<'_>,
 ) -> Result<Prepared, Error> {
     // TOML keeps the line ends of Windows in texts of several lines, where shells take them for part of a word.
     let text = &*text.replace("\r\n", "\n");
@@ -124,9 +100,11 @@ fn prepare(
         }
     };
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let (prepared, problems) = build(job, format, directory, problems, inputs, defaults, rules);
-    problems.into_result(path, text)?;
-    Ok(prepared)
+    let mut builder = Builder::new(format, directory, problems, inputs, context);
+    builder.add(job);
+    builder.check();
+    builder.problems.into_result(path, text)?;
+    Ok(builder.prepared)
 }
 
 /// The program that runs a script.

@@ -1,18 +1,22 @@
-//! The task that the flags of `grey run` describe.
+//! Writes the task document that the flags of a command describe.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use grey_api::{BlobRequest, JobRequest, TaskRequest, TreeRequest};
+use grey_api::JobRequest;
 use grey_document::Location;
-use grey_document::problems::shown;
+use grey_document::problems::{Problems, shown};
+use grey_document::syntax::{self, Format};
 use grey_inputs::{Error, Inputs};
 use serde_json::{Value as Json, json};
 
+use super::builder::{Builder, Context, Prepared};
 use crate::keys::flags::TaskFlag;
 use crate::keys::options::{self, OPTIONS, Options};
 use crate::keys::shape::Shape;
-use crate::keys::tables::VERSION;
-use crate::project::{ProjectDefaults, WantedEnvironment};
+use crate::keys::tables::NEWEST_VERSION;
+use crate::project::ProjectDefaults;
 
 /// The values of flags, in the order in which each flag got them.
 #[derive(Default, Clone)]
@@ -20,6 +24,8 @@ pub struct FlaggedTask {
     values: Vec<(TaskFlag, Json)>,
     paths: Vec<(TaskFlag, PathBuf)>,
     defaults: Option<ProjectDefaults>,
+    is_declared: bool,
+    skips_project_files: bool,
 }
 
 impl FlaggedTask {
@@ -39,29 +45,46 @@ impl FlaggedTask {
         FlaggedTask { defaults, ..self }
     }
 
+    /// Sets the flags aside that are about a task's own files, because the task only stands for its environment.
+    #[must_use]
+    pub fn without_files(mut self) -> FlaggedTask {
+        self.paths.retain(|(flag, _)| !["inputs", "stdin"].contains(&flag.field.name));
+        FlaggedTask { skips_project_files: true, ..self }
+    }
+
+    /// For `grey map`. Cached items are a task's inputs, so a work tree would only cause misses.
+    #[must_use]
+    pub fn for_items(mut self) -> FlaggedTask {
+        let is_repeated = self.keys(&[]).is_ok_and(|keys| options::ask_for_repetition(&keys));
+        self.is_declared = is_repeated && self.defaults.as_ref().is_none_or(|defaults| !defaults.has_file());
+        self
+    }
+
     fn has(&self, key: &str) -> bool {
         self.values.iter().any(|(flag, _)| flag.field.name == key)
     }
 
     /// The defaults, if the task gets their project.
-    fn own_project(&self) -> Option<&ProjectDefaults> {
-        let named = self.paths("project").next();
-        self.defaults.as_ref().filter(|own| named.map_or(own.sends_project(), |named| own.is_root(named)))
-    }
-
-    /// Whether the task gets the project of the defaults, and these have the key `like_shell`.
-    pub fn is_like_shell(&self) -> bool {
-        self.own_project().is_some_and(|own| own.like_shell == Some(true))
+    fn own_project(&self) -> Option<Cow<'_, ProjectDefaults>> {
+        let mut own = self.keys(&[]).ok()?;
+        own.extend(self.paths("project").map(|path| ("project".to_owned(), path.to_string_lossy().into())));
+        let may_take_work_tree = !self.is_declared && self.paths("inputs").next().is_none();
+        let defaults = self.defaults.as_ref()?.for_task(may_take_work_tree, &own)?;
+        defaults.gives_project(&own).then_some(defaults)
     }
 
     /// The project that the task gets.
-    pub fn project(&self) -> Option<&Path> {
-        self.paths("project").next().or_else(|| Some(Path::new(&self.own_project()?.top)))
+    pub fn project(&self) -> Option<PathBuf> {
+        let named = self.paths("project").next().map(Path::to_owned);
+        named.or_else(|| Some(PathBuf::from(&self.own_project()?.top)))
     }
 
     /// The path of the current directory in the task, if its program starts there. It is empty, or ends with `/`.
-    pub(super) fn below(&self) -> &str {
-        self.own_project().filter(|_| !self.has("workdir")).map_or("", |own| &own.below)
+    pub(super) fn below(&self) -> String {
+        match self.own_project() {
+            Some(own) if !self.has("workdir") => own.below.clone(),
+            _ => String::new(),
+        }
     }
 
     /// The directory for the results of `grey run`: the one that is named, or else the project of the defaults.
@@ -84,6 +107,11 @@ impl FlaggedTask {
     /// Whether the task gets the standard input of this process.
     pub fn reads_own_stdin(&self) -> bool {
         self.paths("stdin").any(|path| path == Path::new("-"))
+    }
+
+    /// The pipe that is the task's standard input, or `-`. It can be read only once, so no document names it.
+    pub fn piped_stdin(&self) -> Option<&Path> {
+        self.paths("stdin").find(|path| Inputs::is_pipe(path))
     }
 
     /// The values by their keys, as the reader of task files returns them.
@@ -117,44 +145,8 @@ impl FlaggedTask {
                 (place, _) => *place = value.clone(),
             }
         }
-        if let Some(below) = self.below().strip_suffix('/') {
-            task.insert("workdir".to_owned(), below.into());
-            // The worker looks for outputs from the top of the project, and of $GREY_OUT.
-            let uses_out = command.iter().any(|word| word.contains(grey_variables::OUT));
-            let pattern = if uses_out { String::new() } else { grey_io::pattern::escape(self.below()) };
-            for (key, prefix) in
-                [("outputs", &*pattern), ("optional_outputs", &*pattern), ("output_paths", self.below())]
-            {
-                for path in task.get_mut(key).and_then(Json::as_array_mut).into_iter().flatten() {
-                    *path = format!("{prefix}{}", path.as_str().unwrap_or_default()).into();
-                }
-            }
-        }
+        move_credentials(&mut task);
         Ok(task)
-    }
-
-    /// The keys together with the defaults, and the environment that they ask for.
-    fn options(&self, command: &[String]) -> Result<(Options, Option<WantedEnvironment>), Error> {
-        let mut keys = self.keys(command)?;
-        for key in ["project", "image", "environment"] {
-            keys.extend(self.paths(key).map(|path| (key.to_owned(), path.to_string_lossy().into())));
-        }
-        if let Some(defaults) = &self.defaults {
-            keys = defaults.apply(keys);
-            keys.entry("keep_on_cancel").or_insert(true.into());
-        }
-        keys.remove("project");
-        let environment =
-            WantedEnvironment::take(&mut keys, Path::new("."), self.project(), self.defaults.is_some());
-        Ok((keys, environment))
-    }
-
-    /// The environment that the task asks for.
-    ///
-    /// # Errors
-    /// Flags contradict each other.
-    pub fn environment(&self) -> Result<Option<WantedEnvironment>, Error> {
-        Ok(self.options(&[])?.1)
     }
 
     /// Whether the project is sent although no flag names it.
@@ -162,105 +154,131 @@ impl FlaggedTask {
         self.paths("project").next().is_none() && self.own_project().is_some()
     }
 
-    fn add_project(&self, project: &Path, inputs: &mut Inputs) -> Result<(), Error> {
-        if self.has_unnamed_project() {
-            inputs.confine(project);
+    /// The document with this task and the other fields of `job`, as the reader of task files returns it.
+    fn document(&self, command: &[String], job: &JobRequest) -> Result<Options, Error> {
+        let mut task = self.keys(command)?;
+        if !self.is_declared {
+            task.insert("kind".to_owned(), "command".into());
         }
-        inputs.add_project(project, grey_inputs::ProjectPart::default())?;
-        match self.below().strip_suffix('/') {
-            Some(below)
-                if inputs.paths_of(project).is_some_and(|paths| !paths.contains(below.as_bytes())) =>
-            {
-                let below = shown(below);
-                Err(Error::usage(format!("the project leaves out `{below}`, so the task cannot start there"))
-                    .hint(format!(
-                        "change the directory, add `!/{below}/` to .greyignore, let --results name another one, or use --no-defaults"
-                    )))
+        if self.skips_project_files && self.project().is_some() {
+            task.insert("project_files".to_owned(), json!([]));
+        }
+        let inputs = self.paths("inputs").map(input).collect::<Result<Vec<Json>, Error>>()?;
+        if !inputs.is_empty() {
+            task.insert("inputs".to_owned(), inputs.into());
+        }
+        for (flag, path) in &self.paths {
+            let is_piped = flag.field.name == "stdin" && Inputs::is_pipe(path);
+            if !flag.is_repeated() && !is_piped {
+                task.insert(flag.field.name.to_owned(), utf8(path)?.into());
             }
-            _ => Ok(()),
         }
+        let mut document: Options = json!(job).as_object().cloned().unwrap_or_default();
+        document.retain(|key, _| !["name", "tasks"].contains(&key.as_str()));
+        document.extend(task.get("name").map(|name| ("name".to_owned(), name.clone())));
+        document.insert("task".to_owned(), json!([task]));
+        Ok(document)
     }
 
-    /// The task for the HTTP API. Adds the files that it names to `inputs`.
+    /// Refuses the values of `--in` that name no file, because a task file would take them for patterns.
+    fn check_inputs(&self) -> Result<(), Error> {
+        let mut by_name: BTreeMap<PathBuf, &Path> = BTreeMap::new();
+        for path in self.paths("inputs") {
+            if Location::of(path)?.is_some() {
+                continue;
+            }
+            Inputs::must_exist(path)?;
+            let name = Inputs::last_name(path)?;
+            // Directories of one name are merged.
+            if let Some(other) = by_name.insert(name.clone(), path)
+                && !(other.is_dir() && path.is_dir())
+            {
+                let (other, path, name) = (other.display(), path.display(), name.display());
+                let error = Error::failed(format!("--in {other} and --in {path} both become `{name}`"));
+                return Err(error.hint("send a directory above them, or rename one"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The job with this task and the other fields of `job`. Adds the files that it names to `inputs`.
     ///
     /// # Errors
     /// Flags contradict each other, or a file cannot be read.
-    pub fn request(&self, command: &[String], inputs: &mut Inputs) -> Result<TaskRequest, Error> {
-        inputs.gather(self.paths("inputs"), (self.below(), self.paths("stdin").next()))?;
-        self.project().map(|project| self.add_project(project, inputs)).transpose()?;
-        let mut task = self.without_files(command, inputs)?;
-        (task.inputs, task.stdin) = (inputs.files.clone(), inputs.stdin.clone());
-        task.directories.clone_from(&inputs.directories);
-        Ok(task)
+    pub fn prepare(&self, command: &[String], job: &JobRequest, inputs: Inputs) -> Result<Prepared, Error> {
+        self.check_inputs()?;
+        let mut document = self.document(command, job)?;
+        document.insert("version".to_owned(), NEWEST_VERSION.into());
+        let job = serde_json::from_value(document.into()).map_err(|error| Error::usage(error.to_string()))?;
+        let no_text = syntax::parse(Format::Json, "{}").map_err(|_| Error::failed("`{}` is no JSON"))?;
+        let context = Context { defaults: self.defaults.as_ref(), ..Context::default() };
+        let mut builder = Builder::new(Format::Toml, Path::new(""), Problems::new(&no_text), inputs, context);
+        builder.add(job);
+        if let Some(error) = builder.first_error {
+            return Err(error);
+        }
+        if let Some(problem) = builder.problems.take().0.into_iter().next() {
+            return Err(Error::usage(problem.message));
+        }
+        // The notes are about the habits of task files. A shell has already expanded the words of a command.
+        Ok(Prepared { notes: Vec::new(), ..builder.prepared })
     }
 
-    /// Like [`FlaggedTask::request`], with an empty working directory and without standard input.
-    ///
-    /// # Errors
-    /// Flags contradict each other, or an archive cannot be read.
-    pub fn without_files(&self, command: &[String], inputs: &mut Inputs) -> Result<TaskRequest, Error> {
-        let (mut keys, _) = self.options(command)?;
-        let (trees, image) = (keys.remove("trees"), keys.remove("image"));
-        let mut task = options::request(keys).map_err(Error::usage)?;
-        if let Some(path) = self.paths("image").next().or_else(|| image.as_ref()?.as_str().map(Path::new)) {
-            let image = inputs.add_image(path, &path.display().to_string())?;
-            (task.image, task.image_layers) = (Some(image.archive), image.layers);
-        }
-        for (path, file) in trees.iter().filter_map(Json::as_object).flatten() {
-            let BlobRequest { digest, size_bytes } =
-                inputs.add_archive(Path::new(file.as_str().unwrap_or_default()))?;
-            task.trees.push(TreeRequest { path: path.clone(), digest, size_bytes });
-        }
-        Ok(task)
-    }
-
-    /// A task file in TOML with this task and the other fields of `job`. It belongs in the current directory, where
-    /// it gets the same defaults.
+    /// The same job as a task file in TOML. It belongs in the current directory, where it gets the same defaults.
     ///
     /// # Errors
     /// Flags contradict each other, or a task file cannot express one.
     pub fn task_file(&self, command: &[String], job: &JobRequest) -> Result<String, Error> {
-        if self.reads_own_stdin() {
+        if self.piped_stdin().is_some() {
             let error = Error::usage("a task file cannot name the standard input of this command");
             return Err(error.hint("save it to a file, and name that with --stdin"));
         }
-        let mut task = self.keys(command)?;
+        let mut document = Json::from(self.document(command, job)?);
         for option in OPTIONS {
-            if let (Shape::Amount(amount), Some(value)) = (&option.shape, task.get_mut(option.name)) {
+            if let Shape::Amount(amount) = &option.shape
+                && let Some(value) = document.pointer_mut(&format!("/task/0/{}", option.name))
+            {
                 *value = json!(value.as_u64().map(amount.written));
             }
         }
-        let inputs = self
-            .paths("inputs")
-            .map(|path| input(path, self.below()))
-            .collect::<Result<Vec<Json>, Error>>()?;
-        task.extend((!inputs.is_empty()).then(|| ("inputs".to_owned(), inputs.into())));
-        for (flag, path) in self.paths.iter().filter(|(flag, _)| !flag.is_repeated()) {
-            task.insert(flag.field.name.to_owned(), utf8(path)?.into());
+        for input in document.pointer_mut("/task/0/inputs").and_then(Json::as_array_mut).into_iter().flatten()
+        {
+            if input.get("to").is_none() {
+                *input = input.get("path").cloned().unwrap_or_default();
+            }
         }
-        let mut file: Options = json!(job).as_object().cloned().unwrap_or_default();
-        file.retain(|key, _| !["name", "tasks"].contains(&key.as_str()));
-        file.extend(task.get("name").map(|name| ("name".to_owned(), name.clone())));
-        file.insert("task".to_owned(), json!([task]));
-        let text = toml::to_string(&file).map_err(|error| Error::failed(error.to_string()))?;
-        Ok(format!("version = {VERSION}\n{}{text}", if file.len() == 1 { "\n" } else { "" }))
+        let text = toml::to_string(&document).map_err(|error| Error::failed(error.to_string()))?;
+        let gap = if text.starts_with('[') { "\n" } else { "" };
+        Ok(format!("version = {NEWEST_VERSION}\n{gap}{text}"))
+    }
+}
+
+/// Moves the credentials that `--env` has taken from the shell among the secret variables.
+fn move_credentials(task: &mut Options) {
+    let Some(Json::Object(variables)) = task.get_mut("env") else { return };
+    let mut secrets = Options::new();
+    variables.retain(|name, value| {
+        let Some(secret) = value.get("secret") else { return true };
+        secrets.insert(name.clone(), secret.clone());
+        false
+    });
+    if !secrets.is_empty()
+        && let Json::Object(all) = task.entry("secret_env").or_insert_with(|| json!({}))
+    {
+        all.extend(secrets);
     }
 }
 
 fn utf8(path: &Path) -> Result<&str, Error> {
-    path.to_str().ok_or_else(|| {
-        Error::usage(format!("a task file cannot name {}: it is not UTF-8 text", path.display()))
-    })
+    path.to_str().ok_or_else(|| Error::usage(format!("the path {} is not UTF-8 text", path.display())))
 }
 
 /// The input of a task file for `--in`, which keeps only the last name of a path.
-fn input(path: &Path, below: &str) -> Result<Json, Error> {
-    let location = Location::of(path)?;
-    if below.is_empty() && (location.is_some() || path.file_name() == Some(path.as_os_str())) {
-        return Ok(utf8(path)?.into());
+fn input(path: &Path) -> Result<Json, Error> {
+    if Location::of(path)?.is_some() || path.file_name() == Some(path.as_os_str()) {
+        return Ok(json!({ "path": utf8(path)? }));
     }
-    let name = location.map_or_else(|| Inputs::last_name(path), |location| Ok(location.name().into()))?;
-    Ok(json!({ "path": utf8(path)?, "to": format!("{below}{}", utf8(&name)?) }))
+    Ok(json!({ "path": utf8(path)?, "to": utf8(&Inputs::last_name(path)?)? }))
 }
 
 #[cfg(test)]
@@ -268,6 +286,7 @@ mod tests {
     use super::*;
     use crate::job::file::read;
     use crate::keys::flags::task_flags;
+    use crate::project::WantedEnvironment;
 
     fn flagged(words: &[(&str, &str)]) -> FlaggedTask {
         let mut task = FlaggedTask::default();
@@ -310,21 +329,20 @@ mod tests {
             let mut words = vec![(flag.long(), value.as_str())];
             words.extend((flag.long() == "include-workers").then_some(("gang", "2")));
             let task = flagged(&words);
-            let request = task.request(&command, &mut Inputs::default()).unwrap();
+            let job = JobRequest { after: vec!["j3".to_owned()], ..JobRequest::default() };
+            let mut prepared = task.prepare(&command, &job, Inputs::default()).unwrap();
+            let request = &prepared.request.tasks[0];
             let field = format!("/{}", flag.api_field().replace('.', "/"));
             let keys = |wanted: WantedEnvironment| (wanted.choice, wanted.extras, wanted.groups);
-            let environment = task.environment().unwrap().map(keys);
+            let environment = prepared.environments.pop().map(|(_, wanted)| keys(wanted));
             let is_set = match field.as_str() {
                 "/environment_layers" => environment.is_some(),
                 field => json!(request).pointer(field).is_some(),
             };
             assert!(is_set, "--{} does not set {field}", flag.long());
-            let job = JobRequest { after: vec!["j3".to_owned()], ..JobRequest::default() };
             std::fs::write(&saved, task.task_file(&command, &job).unwrap()).unwrap();
-            let name = request.name.clone().unwrap_or_default();
-            let expected = JobRequest { name, tasks: vec![request], ..job };
             let mut found = read(&saved, Inputs::default()).unwrap();
-            assert_eq!(found.request, expected, "--{}", flag.long());
+            assert_eq!(found.request, prepared.request, "--{}", flag.long());
             assert_eq!(found.environments.pop().map(|(_, wanted)| keys(wanted)), environment);
         }
     }
@@ -339,7 +357,10 @@ mod tests {
 
     #[test]
     fn repeated_flags_add_up_and_contradictions_are_refused() {
-        let request = |words: &[(&str, &str)]| flagged(words).request(&[], &mut Inputs::default());
+        let request = |words: &[(&str, &str)]| {
+            let prepared = flagged(words).prepare(&[], &JobRequest::default(), Inputs::default());
+            prepared.map(|mut prepared| prepared.request.tasks.remove(0))
+        };
         let task = request(&[("env", "A=1"), ("env", "B=2"), ("env", "A=3"), ("out", "./a/"), ("out", "b")])
             .unwrap();
         assert_eq!(

@@ -16,10 +16,10 @@ use super::released::Rules;
 const INPUT_BYTES: usize = 128;
 
 /// An error's message with its hint.
-pub(super) fn said(error: Error) -> String {
-    match error.hint {
+pub(super) fn said(error: &Error) -> String {
+    match &error.hint {
         Some(hint) => format!("{}; {hint}", error.message),
-        None => error.message,
+        None => error.message.clone(),
     }
 }
 
@@ -62,26 +62,27 @@ impl LocalInput<'_> {
         template.has_placeholder(self.path) && !self.directory.join(self.path).exists()
     }
 
-    pub(super) fn add(&self, inputs: &mut Inputs) -> Result<(), String> {
+    pub(super) fn add(&self, inputs: &mut Inputs) -> Result<(), Error> {
         self.add_or_match(self.path, inputs)
     }
 
     /// Adds the path if it exists, and otherwise the matches of `pattern`.
-    fn add_or_match(&self, pattern: &str, inputs: &mut Inputs) -> Result<(), String> {
+    fn add_or_match(&self, pattern: &str, inputs: &mut Inputs) -> Result<(), Error> {
         let local = resolved(self.directory, self.path);
         if local.symlink_metadata().is_ok() || is_object(self.path) || !has_wildcards(pattern, self.rules) {
-            return inputs.add(&local, Path::new(&self.place(&local)?)).map_err(said);
+            return inputs.add(&local, Path::new(&self.place(&local).map_err(Error::usage)?));
         }
         let start = start_of(pattern);
         let below = pattern.strip_prefix(start).unwrap_or(pattern).trim_start_matches('/');
         let top = resolved(self.directory, &pattern[..pattern.len() - below.len()]);
-        let names = Search { directory: &top, rules: self.rules, inputs }.matches(below)?;
+        let names =
+            Search { directory: &top, rules: self.rules, inputs }.matches(below).map_err(Error::usage)?;
         if names.is_empty() {
-            return Err(format!("no file matches `{}`", shown(self.path)));
+            return Err(Error::usage(format!("no file matches `{}`", shown(self.path))));
         }
         let place = self.to.unwrap_or(if is_outside(pattern) { "" } else { start });
         let add = |name: &String| inputs.add(&top.join(name), Path::new(&plain(&format!("{place}/{name}"))));
-        names.iter().try_for_each(add).map_err(said)
+        names.iter().try_for_each(add)
     }
 
     /// Its path in the working directory. One from outside of the task file's directory gets its own name there.
@@ -94,7 +95,7 @@ impl LocalInput<'_> {
             }
             Some(to) => plain(to),
             None if path.starts_with(SCHEME) => {
-                let location = Location::of(Path::new(path)).map_err(|error| said(error.into()))?;
+                let location = Location::of(Path::new(path)).map_err(|error| said(&error.into()))?;
                 location.map_or_else(|| plain(path), |location| location.name().to_owned())
             }
             None if is_outside(path) => {
@@ -131,7 +132,7 @@ pub(super) fn of_items(
             let to = input.to.map(fill).transpose()?;
             let pattern = template.pattern(input.path, item).map_err(|error| of_item(error.to_string()))?;
             let filled = LocalInput { path: &path, to: to.as_deref(), ..*input };
-            filled.add_or_match(&pattern, &mut own).map_err(of_item)?;
+            filled.add_or_match(&pattern, &mut own).map_err(|error| of_item(said(&error)))?;
             outside = outside.or((to.is_none() && is_outside(&path)).then_some(path));
         }
         if let Some(directory) = own.directories.first() {

@@ -23,16 +23,16 @@ const FROM_TOP: &str = "from the top of the project, `grey map` gives each task 
 
 /// The directory of a project in which the tasks start. The text of a file item is its path from the top, which would be
 /// wrong there, so all items are texts.
-struct Subdirectory<'a> {
-    below: &'a str,
+struct Subdirectory {
+    below: String,
     /// The paths of the project's entries.
     sent: BTreeSet<Vec<u8>>,
 }
 
-impl<'a> Subdirectory<'a> {
-    fn of(flags: &'a FlaggedTask, inputs: &Inputs) -> Option<Subdirectory<'a>> {
+impl Subdirectory {
+    fn of(flags: &FlaggedTask, inputs: &Inputs) -> Option<Subdirectory> {
         let below = Some(flags.below()).filter(|below| !below.is_empty())?;
-        Some(Subdirectory { below, sent: inputs.paths_of(flags.project()?)? })
+        Some(Subdirectory { below, sent: inputs.paths_of(&flags.project()?)? })
     }
 
     /// The path from the top of the project, unless `path` leaves it.

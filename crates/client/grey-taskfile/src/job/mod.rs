@@ -28,11 +28,10 @@ mod tests;
 #[cfg(test)]
 mod version_tests;
 
-pub use builder::{Prepared, ScheduleSettings};
-pub use file::{
-    MAX_FILE_BYTES, PipedFile, of_other_system, read, read_by_rules, read_in_project, read_piped,
-};
+pub use builder::{Context, Kind, Prepared, ScheduleSettings, TaskFacts};
+pub use file::{MAX_FILE_BYTES, PipedFile, of_other_system, read, read_in, read_piped};
 pub use flagged::FlaggedTask;
 pub use line::{check_line, translated};
 pub use mapped::{map_by_item, map_lines, map_warning};
+pub use project_files::declared_output;
 pub use released::Rules;

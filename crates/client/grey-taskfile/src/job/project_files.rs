@@ -30,6 +30,11 @@ impl Projects {
     }
 }
 
+/// The pattern of the files that an entry of `outputs` can name, for any item.
+pub fn declared_output(output: &str) -> Option<Pattern> {
+    declared(output, Rules::Present)
+}
+
 /// The pattern for the files that an output can name with any item. `None` if it has only wildcards: `*` means
 /// whatever the task writes, and not the whole project.
 pub(super) fn declared(output: &str, rules: Rules) -> Option<Pattern> {

@@ -2,7 +2,8 @@
 //! a published study, so `grey verify` needs them. Nothing else may use them, and they never change.
 //!
 //! Beside the functions here, those releases left a `{word}` and a `{{word}}` without a column as they were, and found
-//! no columns in JSON Lines.
+//! no columns in JSON Lines. In version 2, they accepted an array without items, and gave an uncached task its index only
+//! if it named that. A stage got the project's old copies of outputs, unless some stage took files in place.
 
 use grey_io::pattern::{MAX_WORDS, Pattern, PatternError};
 use grey_io::text::{self, Encoding};
@@ -11,8 +12,9 @@ use super::sweep::Rows;
 use super::table::sheet::{self, NO_SEPARATOR, SEPARATORS, Sheet};
 
 /// The rules by which a task file is read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Rules {
+    #[default]
     Present,
     /// Only for `grey verify`.
     Released,

@@ -43,7 +43,7 @@ fn version_2_is_version_1_with_keys() {
 }
 
 #[test]
-fn task_of_version_2_gets_its_index_only_if_it_asks() {
+fn cached_task_of_version_2_gets_its_index_only_if_it_asks() {
     for (task, asks) in [
         ("each: [a], command: [x], inputs: [notes.md]", false),
         ("each: {items: [a], index: false}, command: [x], project: p", false),
@@ -57,7 +57,7 @@ fn task_of_version_2_gets_its_index_only_if_it_asks() {
         ("count: 2, command: [x]", true),
     ] {
         assert_eq!(
-            prepared(&format!("version: 2\ntask: [{{{task}}}]")).request.tasks[0].no_index,
+            prepared(&format!("version: 2\ncache: true\ntask: [{{{task}}}]")).request.tasks[0].no_index,
             !asks,
             "{task}"
         );

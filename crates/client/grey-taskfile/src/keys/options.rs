@@ -67,8 +67,11 @@ pub static OPTIONS: &[Field] = &[
         .flag(
             flag("env", "NAME[=VALUE]", ENVIRONMENT)
                 .short('e')
-                .form(Form::Own(|text| words::variable_or_own(text).map(entry)))
-                .help("Environment variable of the task; a name alone takes its value from this shell"),
+                .form(Form::Own(variable_or_credential))
+                .help(
+                    "Environment variable of the task; a name alone takes its value from this shell, and passes a \
+                     credential as a secret",
+                ),
         ),
     field(
         "secrets",
@@ -257,8 +260,8 @@ pub static OPTIONS: &[Field] = &[
     .flag(flag("verify", "POLICY", RESULTS)),
     field(
         "keep_on_cancel",
-        "Keep the output files of a task that is cancelled while it runs. On by default in version 2, and in a \
-         project with `grey-project.toml`.",
+        "Keep the output files of a task that is cancelled while it runs. On by default, except in a task file of \
+         version 1 outside of a project.",
         Shape::Flag,
     )
     .flag(flag("keep-on-cancel", "false", RESULTS)),
@@ -468,6 +471,15 @@ fn worker_names(text: &str) -> Result<Json, String> {
     }
 }
 
+/// The entry of `--env`. A credential of this shell comes as `{ "secret": VALUE }`, so that it does not reach the records.
+fn variable_or_credential(text: &str) -> Result<Json, String> {
+    let (name, value) = words::variable_or_own(text)?;
+    if name == text && crate::variables::is_credential(&name, &value) {
+        return Ok(json!({ name: { "secret": value } }));
+    }
+    Ok(entry((name, value)))
+}
+
 /// A table with 1 entry.
 fn entry((key, value): (String, impl serde::Serialize)) -> Json {
     json!({ key: value })
@@ -517,6 +529,12 @@ pub fn dropped(own: &Options, defaults: &Options) -> Vec<String> {
         lost.extend(missing.map(|key| format!("{name}.{key}")));
     }
     lost
+}
+
+/// Whether a task with these options is cached or compared with a second run, so that it must follow from its description.
+pub fn ask_for_repetition(options: &Options) -> bool {
+    let is_on = |key: &str| options.get(key).is_some_and(|value| *value != false && *value != "off");
+    is_on("cache") || is_on("verify") || is_on("reproducible")
 }
 
 /// The task of the HTTP API with these options. The caller has taken out those that name files.

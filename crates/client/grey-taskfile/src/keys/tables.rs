@@ -108,11 +108,7 @@ pub static JOB: Table = Table {
         let filled = json!({ "minItems": 1, "properties": { "items": { "minItems": 1 } } });
         let each = |rule: serde_json::Value| tasks(json!({ "properties": { "each": rule } }));
         json!({
-            "allOf": [{
-                "if": { "properties": { "version": { "enum": [2, "2"] } } },
-                "then": each(json!({ "if": allows(false), "then": filled })),
-                "else": each(json!({ "if": allows(true), "else": filled })),
-            }],
+            "allOf": [each(json!({ "if": allows(true), "else": filled }))],
             "patternProperties": { "^x-": { "description": "Ignored: a place for YAML anchors." } },
             "if": defaults(executor("noop")),
             "then": tasks(json!({ "if": { "allOf": [executor("process"), { "not": image }] }, "then": command })),
@@ -130,7 +126,7 @@ pub static PROJECT: Table = Table {
     about: "The defaults of a project.",
     fields: &[&[
         field("version", "Always 2.", Shape::Whole(2, NEWEST_VERSION)),
-        field("like_shell", "Whether `grey run` and `grey shell` behave like a shell.", Shape::Flag),
+        field("like_shell", "Whether commands behave as in a shell. On by default.", Shape::Flag),
         field("defaults", "Defaults for all tasks.", Shape::Table(&DEFAULTS)),
     ]],
     required: &[],
@@ -141,6 +137,29 @@ pub static PROJECT: Table = Table {
     is_useful_in_part: true,
     schema: None,
 };
+
+/// One person's defaults and decisions for a project.
+pub static PERSONAL: Table = Table {
+    name: "Personal",
+    about: "One person's defaults and decisions for a project.",
+    fields: &[&[
+        field("directory", "Outside of Git, the real path of the project.", Shape::Text(&ANY)),
+        field("secret_variables", "Credentials of your shell that commands get as secrets.", TEXTS),
+        field("copied_links", "Symlinks whose data is copied for tasks.", TEXTS),
+        field("links_in_place", "Symlinks that tasks follow on their workers.", TEXTS),
+        field("defaults", "Defaults for your tasks.", Shape::Table(&DEFAULTS)),
+    ]],
+    required: &[],
+    one_of: &[],
+    exclusive: &[],
+    short_for: None,
+    may_be_null: false,
+    is_useful_in_part: true,
+    schema: None,
+};
+
+static TEXT_SHAPE: Shape = Shape::Text(&ANY);
+const TEXTS: Shape = Shape::List(&TEXT_SHAPE, 0, limits::INPUT_FILES);
 
 static SCHEDULE: Table = Table {
     name: "Schedule",
@@ -193,6 +212,13 @@ pub static TASK: Table = Table {
             field("name", "A name within the job.", Shape::Text(&NAME))
                 .flag(flag("name", "NAME", options::JOB).help("Name of the task and of its job")),
             field("command", "Program and arguments.", Shape::Command),
+            field(
+                "kind",
+                "A `command` stands in for your shell, as `grey run` does: it gets the variables that matter, and the Git \
+                 work tree. The default, `declared`, follows from its description alone.",
+                Shape::Word(&["declared", "command"]),
+            )
+            .api("directories"),
             field("count", "Number of identical tasks, up to 1,000,000.", Shape::Whole(1, MAX_ITEMS)),
             field("each", "Items, each of which becomes a task.", Shape::Table(&EACH)).api("items"),
             field(
@@ -353,12 +379,12 @@ static EACH: Table = Table {
         field(
             "index",
             "Whether tasks get `GREY_INDEX`. Without it, an item still hits the cache when its position changes. \
-             In version 2, they get it only if the command, `env` or a script that is sent names it.",
+             In version 2, cached tasks get it only if the command, `env` or a script that is sent names it.",
             Shape::Flag,
         ),
         field(
             "allow_empty",
-            "Accept that there are no items, and so no tasks. The default in version 2.",
+            "Accept that there are no items, and so no tasks. With `from`, the default in version 2.",
             Shape::Flag,
         ),
         field(

@@ -1,17 +1,20 @@
-//! The file that `grey init` writes. It arrives with other people's repositories, and applies without being named, so it
-//! can set only what concerns the project itself.
+//! The defaults of a project: those of the file that `grey init` writes, or of a Git work tree without one. The file arrives
+//! with other people's repositories, and applies without being named, so it can set only what concerns the project itself.
 
+use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 use grey_document::problems::shown;
 use grey_document::syntax::{Format, Problem, Value};
 use grey_document::{problems, syntax};
+use grey_files::PERSONAL_FILE;
 use grey_inputs::{Error, Inputs, read_bounded};
 use grey_io::text;
 use grey_request::image::ImageName;
 use serde_json::Value as Json;
 
 use super::environment::ENVIRONMENT_KEYS;
+use super::personal::Personal;
 use crate::keys::options::{self, OPTIONS, Options};
 use crate::keys::reader::Reader;
 use crate::keys::shape::Shape;
@@ -71,9 +74,9 @@ pub struct ProjectDefaults {
     pub(crate) below: String,
     /// Paths in them are relative to `start`.
     options: Options,
-    bytes: Vec<u8>,
-    /// The key `like_shell`, if the file has it.
-    pub like_shell: Option<bool>,
+    /// The file; `None` for a work tree without one.
+    bytes: Option<Vec<u8>>,
+    pub(crate) is_like_shell: bool,
 }
 
 impl ProjectDefaults {
@@ -82,35 +85,103 @@ impl ProjectDefaults {
         self.options.get("environment")?.as_str()
     }
 
-    /// Reads the defaults of the project whose real path is `root`, for the directory `start` in it.
+    /// The real path of the project.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// Whether the project has a `grey-project.toml`.
+    pub fn has_file(&self) -> bool {
+        self.bytes.is_some()
+    }
+
+    /// The defaults of the work tree whose real path is `root`, for the directory `start` in it.
     ///
     /// # Errors
-    /// All problems of the file.
-    pub fn read(root: &Path, start: &Path) -> Result<ProjectDefaults, Error> {
-        let path = root.join(DEFAULTS_FILE);
+    /// No path leads from one to the other.
+    pub fn of_work_tree(root: &Path, start: &Path) -> Result<ProjectDefaults, Error> {
         let lost =
             || Error::usage(format!("no path in UTF-8 leads from {} to {}", root.display(), start.display()));
         let real = start.canonicalize().map_err(|error| Error::io("find", start.display(), &error))?;
         let names: Option<Vec<&str>> =
             real.strip_prefix(root).ok().and_then(|below| below.iter().map(|name| name.to_str()).collect());
         let names = names.ok_or_else(lost)?;
-        let mut defaults = ProjectDefaults {
+        let defaults = ProjectDefaults {
             root: root.to_owned(),
             start: start.to_owned(),
             top: if names.is_empty() { ".".to_owned() } else { vec![".."; names.len()].join("/") },
             below: names.iter().flat_map(|name| [*name, "/"]).collect(),
             options: Options::new(),
-            bytes: read_bounded(&path, MAX_DEFAULTS_BYTES)?,
-            like_shell: None,
+            bytes: None,
+            is_like_shell: true,
         };
         // Windows resolves `..` before it follows symlinks.
         if !defaults.is_root(&start.join(&defaults.top)) {
             return Err(lost());
         }
-        let text = text::decode(&defaults.bytes);
-        let text = text.map_err(|error| Error::usage(format!("{}: {error}", path.display())))?;
-        defaults.read_keys(&path, &text.replace("\r\n", "\n"))?;
         Ok(defaults)
+    }
+
+    /// The same for a project with a file.
+    ///
+    /// # Errors
+    /// All problems of the file.
+    pub fn read(root: &Path, start: &Path) -> Result<ProjectDefaults, Error> {
+        let mut defaults = ProjectDefaults::of_work_tree(root, start)?;
+        let path = root.join(DEFAULTS_FILE);
+        let bytes = read_bounded(&path, MAX_DEFAULTS_BYTES)?;
+        let text =
+            text::decode(&bytes).map_err(|error| Error::usage(format!("{}: {error}", path.display())))?;
+        defaults.read_keys(&path, &text.replace("\r\n", "\n"))?;
+        defaults.bytes = Some(bytes);
+        Ok(defaults)
+    }
+
+    /// Puts the user's own defaults on top.
+    ///
+    /// # Errors
+    /// Their file has problems.
+    pub fn with_personal(mut self) -> Result<ProjectDefaults, Error> {
+        let mut own = Personal::read(&self.root)?.defaults;
+        for key in ["environment", "image"] {
+            if let Some(Json::String(value)) = own.get_mut(key)
+                && Path::new(value).is_relative()
+                && self.root.join(&*value).is_file()
+            {
+                *value = format!("{}/{value}", self.top);
+            }
+        }
+        self.options = self.apply(own);
+        Ok(self)
+    }
+
+    /// The defaults as they apply to a task with these options. A work tree is the project only of a command that names
+    /// no files or directory of its own.
+    pub(crate) fn for_task(
+        &self,
+        may_take_work_tree: bool,
+        own: &Options,
+    ) -> Option<Cow<'_, ProjectDefaults>> {
+        if self.has_file() {
+            return Some(Cow::Borrowed(self));
+        }
+        let has_own_place = own.contains_key("project") || own.contains_key("workdir");
+        let runs_nothing = own.get("executor").is_some_and(|executor| executor == "noop");
+        if !may_take_work_tree || has_own_place || runs_nothing {
+            return (!self.options.is_empty()).then_some(Cow::Borrowed(self));
+        }
+        let mut defaults = self.clone();
+        defaults.options.insert("project".to_owned(), self.top.clone().into());
+        defaults.options.entry("download_cache").or_insert(true.into());
+        Some(Cow::Owned(defaults))
+    }
+
+    /// Whether a task with these options of its own gets the project of the defaults.
+    pub(crate) fn gives_project(&self, own: &Options) -> bool {
+        match own.get("project").and_then(Json::as_str) {
+            Some(named) => self.is_root(&self.start.join(named)),
+            None => self.sends_project(),
+        }
     }
 
     fn read_keys(&mut self, path: &Path, text: &str) -> Result<(), Error> {
@@ -140,14 +211,16 @@ impl ProjectDefaults {
                     let flag =
                         OPTIONS.iter().find(|option| option.name == key).and_then(|option| option.flag);
                     let flag = flag.map(|flag| format!("--{} or ", flag.long)).unwrap_or_default();
-                    let message = format!("the defaults of a project {what}; use {flag}a task file instead");
+                    let message = format!(
+                        "the defaults of a project {what}; use {flag}a task file instead, or your own {PERSONAL_FILE}"
+                    );
                     reader.problems.note(&["defaults".into(), key.as_str().into()], message);
                 }
             }
         }
         let (others, more) = reader.problems.take();
         found.extend(others);
-        self.like_shell = read.get("like_shell").and_then(Json::as_bool);
+        self.is_like_shell = read.get("like_shell").and_then(Json::as_bool).unwrap_or(true);
         self.options = options;
         if found.is_empty() { Ok(()) } else { Err(problems::error(path, text, found, more).into()) }
     }
@@ -196,7 +269,9 @@ impl ProjectDefaults {
 
     /// Lets the comparison with a commit cover the file.
     pub(crate) fn note_use(&self, inputs: &Inputs) {
-        inputs.note_list(self.root.join(DEFAULTS_FILE), &self.bytes);
+        if let Some(bytes) = &self.bytes {
+            inputs.note_list(self.root.join(DEFAULTS_FILE), bytes);
+        }
     }
 
     /// Adds the defaults to the options of a task.

@@ -15,11 +15,21 @@ pub(super) const ENVIRONMENT_KEYS: [&str; 7] =
 pub enum EnvironmentChoice {
     /// The project's lock file. Without one, the task has no environment.
     IfLocked,
+    /// The file of packages at the top of the project. Without one, the task has no environment.
+    IfAtTop,
     /// The nearest file that lists dependencies. There must be one.
     Auto,
     /// The environment on this machine.
     Local,
     File(PathBuf),
+}
+
+/// The source of a task that has a project, and no key about its environment.
+#[derive(Clone, Copy)]
+pub(crate) enum DefaultSource {
+    None,
+    LockFile,
+    AtTop,
 }
 
 /// The keys of a task about its environment.
@@ -44,7 +54,7 @@ impl WantedEnvironment {
         options: &mut Options,
         base: &Path,
         project: Option<&Path>,
-        is_version_2: bool,
+        default: DefaultSource,
     ) -> Option<WantedEnvironment> {
         let values = ENVIRONMENT_KEYS.map(|key| options.remove(key));
         let has_details =
@@ -59,14 +69,18 @@ impl WantedEnvironment {
             Some(file) => EnvironmentChoice::File(base.join(file)),
             None if has_details => EnvironmentChoice::Auto,
             // An image brings its own packages, which an environment would hide.
-            None if is_version_2 && project.is_some() && text("image").is_none() => {
-                EnvironmentChoice::IfLocked
-            }
-            None => return None,
+            None if project.is_none() || text("image").is_some() => return None,
+            None => match default {
+                DefaultSource::None => return None,
+                DefaultSource::LockFile => EnvironmentChoice::IfLocked,
+                DefaultSource::AtTop => EnvironmentChoice::IfAtTop,
+            },
         };
         let workdir = text("workdir").filter(|path| !path.starts_with('/'));
         let start =
             project.zip(workdir).map(|(project, below)| project.join(below)).filter(|path| path.is_dir());
+        // Flags have an empty base, so that their paths stay as the user wrote them.
+        let base = if base.as_os_str().is_empty() { Path::new(".") } else { base };
         let directory = start.unwrap_or_else(|| project.unwrap_or(base).to_owned());
         Some(WantedEnvironment {
             choice,

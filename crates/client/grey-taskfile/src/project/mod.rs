@@ -2,6 +2,9 @@
 
 mod defaults;
 mod environment;
+mod personal;
 
 pub use defaults::{DEFAULTS_FILE, ProjectDefaults};
+pub(crate) use environment::DefaultSource;
 pub use environment::{EnvironmentChoice, WantedEnvironment};
+pub use personal::Personal;

@@ -222,11 +222,13 @@ fn compare_files(
     let defaults = find_defaults(directory_of(&path), given.no_defaults, reporter)?;
     let copies = given.evidence.iter().filter_map(|path| in_commit(path));
     let evidence = Vec::from_iter(given.evidence.iter().cloned().chain(copies));
-    let (compared, rules) = rules::compare(findings, |rules, findings| {
+    let (compared, rules) = rules::compare(findings, |rules, is_indexed_as_cached, findings| {
         let inputs = images.serve(for_verification(given.results, checkout, reporter));
-        let read = || grey_taskfile::read_by_rules(&path, inputs, defaults.as_ref(), rules);
+        let context =
+            grey_taskfile::Context { defaults: defaults.as_ref(), rules, cache: None, is_indexed_as_cached };
+        let read = || grey_taskfile::read_in(&path, inputs, context);
         let mut prepared = reporter.during_blocking("hashing the inputs", read)?;
-        let environments = Environments::of_file(&prepared, &Reading::default())?;
+        let environments = Environments::of(&prepared, &Reading::default())?;
         environments.stand_in(&mut prepared.request);
         // The flag wins, as it does at a submission.
         prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());

@@ -9,18 +9,30 @@ use grey_taskfile::Rules;
 use crate::verdict::Findings;
 
 /// The sentence of a verdict that rests on the earlier rules.
-pub(super) const BY_RELEASED_RULES: &str = "The task file was read as Grey 0.5.0 reads wildcards, tables and braces; today it gives other tasks, or none.";
+pub(super) const BY_RELEASED_RULES: &str =
+    "The task file was read as Grey 0.5.0 reads it; today it gives other tasks, or none.";
 
-/// Runs a comparison with a task file, and keeps the findings of the rules that fit.
+/// Runs a comparison with a task file, and keeps the findings of the rules that fit. `compare` also learns
+/// whether to assume `grey submit --cache`.
 pub(super) fn compare<T>(
     findings: &mut Findings,
-    compare: impl Fn(Rules, &mut Findings) -> Result<T, Error>,
+    compare: impl Fn(Rules, bool, &mut Findings) -> Result<T, Error>,
 ) -> Result<(T, Rules), Error> {
     let mut released_findings = findings.clone();
-    let present = compare(Rules::Present, findings);
+    let mut cached_findings = findings.clone();
+    let present = compare(Rules::Present, false, findings);
+    // With the flag, the tasks of an array may lack their index.
+    if present.is_ok()
+        && findings.has_other_tasks()
+        && let Ok(compared) = compare(Rules::Present, true, &mut cached_findings)
+        && !cached_findings.has_other_tasks()
+    {
+        *findings = cached_findings;
+        return Ok((compared, Rules::Present));
+    }
     if present.is_err() || findings.has_other_tasks() {
         let released = grey_environment::released::with_released_texts(|| {
-            compare(Rules::Released, &mut released_findings)
+            compare(Rules::Released, false, &mut released_findings)
         });
         // A file that only the earlier rules can read is also contradicted by them.
         if let Ok(compared) = released

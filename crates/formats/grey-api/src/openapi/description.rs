@@ -156,6 +156,11 @@ fn operation(endpoint: &Endpoint) -> Value {
             "schema": { "type": "string", "minLength": 1, "maxLength": 128 },
         }));
         parameters.push(json!({
+            "name": "Idempotency-Fingerprint", "in": "header",
+            "description": "a text that is compared instead of the body, if parts of that may differ between repetitions",
+            "schema": { "type": "string" },
+        }));
+        parameters.push(json!({
             "name": "Grey-Unplaceable", "in": "header",
             "description": "whether a local cluster queues a task that its worker cannot run, or refuses it",
             "schema": { "type": "string", "enum": ["queue", "refuse"], "default": "queue" },

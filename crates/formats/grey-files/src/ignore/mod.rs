@@ -59,6 +59,13 @@ impl Rule {
         std::path::Path::new(&*self.file).ends_with(file_name)
     }
 
+    /// The words by which `.greyignore` refers to this rule of Git. Only a rule of an inner `.gitignore` needs its file.
+    pub(crate) fn name(&self) -> String {
+        let file = std::path::Path::new(&*self.file);
+        let is_inner = file.is_relative() && file.ends_with(".gitignore") && file.iter().count() > 1;
+        if is_inner { format!("{}:{}", self.file.replace('\\', "/"), self.text) } else { self.text.clone() }
+    }
+
     fn parse(line: &[u8], (file, number): (&Rc<str>, usize), ignores_case: bool) -> Option<Rule> {
         let text = trimmed(line.strip_suffix(b"\r").unwrap_or(line));
         if matches!(text, [] | [b'#', ..]) {
@@ -94,6 +101,12 @@ impl Layers {
         let lines = text.split(|byte| *byte == b'\n').zip(1..);
         let rules = lines.filter_map(|(line, number)| Rule::parse(line, (&name, number), ignores_case));
         self.files.push((self.directory.len(), rules.map(Rc::new).collect()));
+    }
+
+    /// The rest of each line that begins with `prefix`.
+    pub(crate) fn lines_after(&self, prefix: &str) -> impl Iterator<Item = &str> {
+        let rules = self.files.iter().flat_map(|(_, rules)| rules.iter());
+        rules.filter_map(move |rule| rule.text.strip_prefix(prefix))
     }
 
     /// The path of an entry of the directory.

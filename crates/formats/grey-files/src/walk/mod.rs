@@ -1,6 +1,6 @@
 //! The entries of a local directory that are sent, in the order of its digest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirEntry, Metadata};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -12,11 +12,12 @@ use crate::git::{GIT, Variables};
 use crate::links::{Destination, Root, destination, path_inside};
 use crate::paths::{local, names, portable};
 use crate::remark::Remark;
-use crate::selection::{GIT_IGNORE, GREY_IGNORE, Reason, RuleReader, Scope, Standing, is_of_tool};
+use crate::secret::is_secret;
+use crate::selection::{
+    GIT_IGNORE, LEAVE, PERSONAL_FILE, Reason, RuleReader, Scope, Standing, has_needless_name, is_of_tool,
+};
 
 const RESULTS: &str = "the directory of --results";
-const LEAVES: &str =
-    "it leads out of the project; to follow it, name the project yourself, as in `--project .`";
 
 /// The kind of a local directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +43,28 @@ pub struct Walk {
     pub is_confined: bool,
     /// The work tree whose untracked files this directory has as symlinks, because it is a copy of a commit.
     pub borrows_from: Option<PathBuf>,
+    /// Whether a project leaves out untracked files that look like secrets, unless `.greyignore` asks for them.
+    pub holds_back_secrets: bool,
+    /// Whether a directory that Git ignores is sent empty, because a command may expect it.
+    pub keeps_ignored_directories: bool,
+    pub decided: Decided,
+}
+
+/// The decisions about a project that its `.greyignore` does not have.
+#[derive(Debug, Clone, Default)]
+pub struct Decided {
+    /// Further lines for the `.greyignore` at its top.
+    pub rules: Vec<u8>,
+    /// By the path of each symlink in the project.
+    pub links: BTreeMap<Vec<u8>, LinkUse>,
+}
+
+/// The way in which a task gets the data behind a symlink that leaves the project.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LinkUse {
+    Copy,
+    /// The task gets the symlink, and uses what its worker has at that path.
+    InPlace,
 }
 
 #[derive(Debug)]
@@ -69,7 +92,7 @@ pub struct LeftOut {
     pub local: PathBuf,
     pub path: Vec<u8>,
     pub is_directory: bool,
-    reason: Reason,
+    pub(crate) reason: Reason,
 }
 
 impl LeftOut {
@@ -82,11 +105,6 @@ impl LeftOut {
     pub fn is_ignored(&self) -> bool {
         matches!(self.reason, Reason::Rule(_))
     }
-
-    /// Whether only Git's rules leave it out, which nobody has written with tasks in mind.
-    pub(crate) fn is_undecided(&self) -> bool {
-        matches!(&self.reason, Reason::Rule(rule) if !rule.is_in(GREY_IGNORE))
-    }
 }
 
 #[derive(Debug, Default)]
@@ -94,6 +112,10 @@ pub struct Report {
     pub left_out: Vec<LeftOut>,
     pub remarks: Vec<Remark>,
     pub is_in_repository: bool,
+    /// Whether a task can reach files that no digest covers, through a symlink that its user has decided to keep.
+    pub has_link_in_place: bool,
+    /// The rules of Git whose files the user has decided to leave.
+    pub(crate) settled_rules: BTreeSet<String>,
 }
 
 type Visit<'a, E> = &'a mut dyn FnMut(Entry) -> Result<(), E>;
@@ -122,8 +144,16 @@ impl Walk {
         let top = named.canonicalize().map_err(unreadable(named))?;
         let rules = RuleReader { top: &top, private: (!self.skips_private_rules).then_some(variables) };
         let rules = (purpose == Purpose::Project).then_some(rules);
-        let (scope, passed_over) =
+        let (mut scope, passed_over) =
             rules.as_ref().map(|rules| rules.open(&top)).transpose()?.unwrap_or_default();
+        if rules.is_some() && !self.decided.rules.is_empty() {
+            scope.grey.add(crate::GREY_IGNORE, &self.decided.rules, false);
+        }
+        let report = Report {
+            is_in_repository: scope.is_in_repository(),
+            settled_rules: scope.grey.lines_after(LEAVE).map(str::to_owned).collect(),
+            ..Report::default()
+        };
         let mut walker = Walker {
             settings: self,
             named,
@@ -135,7 +165,7 @@ impl Walk {
             inner_links: Vec::new(),
             entries: 0,
             files: 0,
-            report: Report { is_in_repository: scope.is_in_repository(), ..Report::default() },
+            report,
         };
         if walker.root(Root { local: top.clone(), prefix: Vec::new() }, &scope)? > 0 {
             let remark = |reason: Reason| Remark::IgnoredItself {
@@ -222,6 +252,8 @@ impl<E: From<FilesError>> Walker<'_, E> {
             let candidate = Candidate { scope, path: [prefix, &name].concat(), name, local };
             if self.rules.is_some() && candidate.name == GIT.as_bytes() {
                 self.leave_out(candidate, kind.is_dir(), Reason::Other("Git's own files"));
+            } else if self.rules.is_some() && candidate.name == PERSONAL_FILE.as_bytes() {
+                self.leave_out(candidate, kind.is_dir(), Reason::Other("your own defaults"));
             } else if kind.is_dir() {
                 let standing = match scope.standing_of(&candidate.name, true) {
                     Standing::Ignored(_) if scope.tracks(&candidate.name, true) => Standing::Shown,
@@ -230,6 +262,8 @@ impl<E: From<FilesError>> Walker<'_, E> {
                 self.subdirectory(candidate, standing, None)?;
             } else if kind.is_symlink() {
                 self.link(candidate)?;
+            } else if self.holds_back(&candidate) {
+                self.leave_out(candidate, false, Reason::Secret);
             } else if let Some(reason) = reason_against(&candidate) {
                 self.leave_out(candidate, false, reason);
             } else if !kind.is_file() {
@@ -239,6 +273,18 @@ impl<E: From<FilesError>> Walker<'_, E> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a file may have secrets that nobody has decided to share.
+    fn holds_back(&self, Candidate { scope, name, local, path }: &Candidate<'_>) -> bool {
+        self.settings.holds_back_secrets
+            && self.rules.is_some()
+            && !scope.tracks(name, false)
+            // A decision about its directory is none about this file.
+            && scope.grey.rule_for(name, false).is_none()
+            // Packages bring keys for their tests.
+            && names(path).all(|above| above != b"node_modules" && above != b"site-packages")
+            && is_secret(local)
     }
 
     /// Walks a directory, or the `target` of a symlink in its place.
@@ -284,17 +330,29 @@ impl<E: From<FilesError>> Walker<'_, E> {
             let prefix = [&candidate.path, &b"/"[..]].concat();
             if target.is_none() {
                 self.directory(&directory, &prefix, &scope)?;
-            } else if let files @ 1.. = self.root(Root { local: directory.clone(), prefix }, &scope)? {
+            } else if let files @ 1.. = self.root(Root { local: directory.clone(), prefix }, &scope)?
+                && !self.settings.decided.links.contains_key(&candidate.path)
+            {
                 let link = self.shown(&candidate.path);
-                self.report.remarks.push(Remark::LinkFollowed { link, target: directory, files });
+                self.report.remarks.push(Remark::LinkFollowed { link, target: directory.clone(), files });
             }
         }
         if let Some(reason) = reason {
             if is_results && matches!(reason, Reason::Other(RESULTS)) {
                 self.report.remarks.push(Remark::ResultsLeftOut { directory: self.shown(&candidate.path) });
             }
-            if self.waiting.pop().is_some() {
+            if let Some(entry) = self.waiting.pop() {
                 self.report.left_out.truncate(left_out);
+                // An entry within another ignored directory would make that one count as sent.
+                if self.settings.keeps_ignored_directories
+                    && self.waiting.is_empty()
+                    && target.is_none()
+                    && matches!(reason, Reason::Rule(_))
+                    && !has_needless_name(&candidate.path)
+                    && !is_of_tool(&directory)
+                {
+                    self.send(entry)?;
+                }
                 self.leave_out(candidate, true, reason);
             }
         }
@@ -316,12 +374,18 @@ impl<E: From<FilesError>> Walker<'_, E> {
                 destination(&self.roots, (&candidate.local, &candidate.path), &target, self.rules.is_some())
             }
         };
-        if self.settings.is_confined && self.brings_foreign_files(&candidate, &destination) {
-            if reason.is_none() {
-                self.report.remarks.push(Remark::LinkLeftOut { link, reason: LEAVES.to_owned() });
+        match self.settings.decided.links.get(&candidate.path) {
+            Some(LinkUse::InPlace) if reason.is_none() => {
+                self.report.has_link_in_place = true;
+                // A relative target would start at the task's directory.
+                let real = candidate.local.canonicalize().map_or(target, |real| portable(&real));
+                return self.send_file(candidate, Found::Link(real));
             }
-            self.leave_out(candidate, false, reason.unwrap_or(Reason::Other(LEAVES)));
-            return Ok(());
+            None if self.settings.is_confined && self.brings_foreign_files(&candidate, &destination) => {
+                self.leave_out(candidate, false, reason.unwrap_or(Reason::Link));
+                return Ok(());
+            }
+            _ => {}
         }
         let (found, remark) = match (destination, reason) {
             (Destination::Directory(real), reason) if !self.settings.keeps_links => {
@@ -384,8 +448,6 @@ impl<E: From<FilesError>> Walker<'_, E> {
             (standing @ (Standing::Included | Standing::Excluded(_)), _) => standing,
             (_, Some(reason)) => Standing::Ignored(reason),
             (Standing::Ignored(reason), None) if !candidate.scope.tracks(&candidate.name, false) => {
-                let link = self.shown(&candidate.path);
-                self.report.remarks.push(Remark::LinkLeftOut { link, reason: reason.to_string() });
                 Standing::Ignored(reason)
             }
             (_, None) => Standing::Shown,

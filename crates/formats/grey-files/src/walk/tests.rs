@@ -151,10 +151,7 @@ fn symlink_that_leaves_brings_its_target_or_is_named() {
     assert_eq!(names, expected);
     let kinds =
         report.remarks.iter().map(|remark| format!("{remark:?}").split(' ').next().unwrap().to_owned());
-    assert_eq!(
-        Vec::from_iter(kinds),
-        ["LinkLeftOut", "LinkLeftOut", "LinkFollowed", "LinkDangling", "TargetLeftOut"]
-    );
+    assert_eq!(Vec::from_iter(kinds), ["LinkLeftOut", "LinkFollowed", "LinkDangling", "TargetLeftOut"]);
 
     let (names, _) = walked(&Walk::default(), &top, Purpose::Input);
     assert!(names.contains("big/a.csv") && names.ends_with(" in lost none@missing out"), "{names}");

@@ -182,7 +182,9 @@ pub(crate) fn key(
     body: &[u8],
 ) -> Result<Option<IdempotencyKey>, Refusal> {
     let given = given_key(headers)?;
-    Ok(given.map(|key| IdempotencyKey { key, body: body_digest(tenant, name, body) }))
+    let compared =
+        headers.get(grey_api::FINGERPRINT_HEADER).map_or(body, |fingerprint| fingerprint.as_bytes());
+    Ok(given.map(|key| IdempotencyKey { key, body: body_digest(tenant, name, compared) }))
 }
 
 /// The request's idempotency key.

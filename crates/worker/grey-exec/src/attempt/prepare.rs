@@ -6,6 +6,7 @@ use std::path::{Component, Path};
 
 use grey_agent::Execution;
 use grey_core::{Rendezvous, TaskSpec};
+use grey_files::PROJECT_MARK;
 
 use super::distributed;
 use super::home::has_own_home;
@@ -99,6 +100,18 @@ fn place_in_gang(Rendezvous { hosts, port }: &Rendezvous, rank: u32) -> Vec<(&'s
         .collect()
 }
 
+/// A value with the directory of the inputs in place of each [`PROJECT_MARK`] that begins a path.
+fn with_project(value: &str, project: &[u8]) -> Vec<u8> {
+    let mut paths = Vec::new();
+    for path in value.split(':') {
+        paths.push(match path.strip_prefix(PROJECT_MARK) {
+            Some(rest) if rest.is_empty() || rest.starts_with('/') => [project, rest.as_bytes()].concat(),
+            _ => path.as_bytes().to_vec(),
+        });
+    }
+    paths.join(&b':')
+}
+
 /// Environment variables in rising precedence: Grey's defaults, the task's own, and those that only Grey may set.
 fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     let below = |name: &str| directory.join(name).as_os_str().as_bytes().to_vec();
@@ -117,12 +130,14 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
         // Python buffers its output to a pipe, and loses the buffer when it is stopped.
         variables.insert("PYTHONUNBUFFERED", b"1".to_vec());
     }
+    // Git would otherwise work on a repository around the worker's directory, such as that of a user's dotfiles.
+    variables.insert("GIT_CEILING_DIRECTORIES", directory.as_os_str().as_bytes().to_vec());
     if let Some(rendezvous) = execution.spec.attempt_facts().rendezvous {
         variables.extend(place_in_gang(rendezvous, execution.index));
         variables.extend(distributed::variables(&execution.spec, rendezvous, execution.index));
     }
     for (name, value) in &execution.spec.environment {
-        variables.insert(name, value.clone().into_bytes());
+        variables.insert(name, with_project(value, &below(WORK)));
     }
     if execution.spec.options.no_index.is_some() {
         variables.remove(grey_variables::INDEX);

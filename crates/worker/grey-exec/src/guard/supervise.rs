@@ -82,6 +82,7 @@ impl Watched<'_> {
     fn watch(mut self, signals: &OwnedFd, channel: &OwnedFd) -> Result<(), Failure> {
         let mut failure = None;
         let (has_gateway, mut is_killed, mut is_terminated) = (self.gateway.is_some(), false, false);
+        let mut is_interrupted = false;
         // A task whose gateway was killed for lack of memory would wait for its network until its timeout.
         while self.status.is_none() && failure.is_none() && self.gateway.is_some() == has_gateway {
             // The program may have run from here on, so errors are not reported as a failed start.
@@ -96,6 +97,7 @@ impl Watched<'_> {
             if spoken.control {
                 let order = exec::receive(channel);
                 is_killed |= kills(order.0);
+                is_interrupted |= order.0 == CONTROL_INTERRUPT;
                 is_terminated |= [CONTROL_TERMINATE, CONTROL_INTERRUPT].contains(&order.0);
                 match order {
                     (CONTROL_TERMINATE, _) => self.terminate(Signal::TERM),
@@ -118,6 +120,9 @@ impl Watched<'_> {
         let is_over = self.lease.has_ended();
         if self.status.is_some() && failure.is_none() && !is_killed {
             let failed = || Failure::at(Stage::Descendants);
+            if is_interrupted {
+                self.terminate_those_deaf_to_interrupts().map_err(failed())?;
+            }
             if self.wait_for_stragglers(signals, channel, is_terminated || is_over).map_err(failed())? {
                 self.drain_gateway(signals, channel).map_err(failed())?;
             }
@@ -151,6 +156,17 @@ impl Watched<'_> {
         }
         gateway.drain();
         while self.gateway.is_some() && self.wait_after_end(signals, channel, None)? {}
+        Ok(())
+    }
+
+    /// A shell starts its background processes with `SIGINT` ignored, so Ctrl-C would wait for them until its time is over.
+    fn terminate_those_deaf_to_interrupts(&self) -> io::Result<()> {
+        for pid in parents_by_process()?.into_keys() {
+            if rustix::process::getpgid(Some(pid)) == Ok(self.main) && ignores_interrupts(pid) {
+                // It may have exited meanwhile.
+                let _ = rustix::process::kill_process(pid, Signal::TERM);
+            }
+        }
         Ok(())
     }
 
@@ -361,6 +377,14 @@ fn kills(order: u8) -> bool {
     order < CONTROL_SIGNAL
         && ![CONTROL_TERMINATE, CONTROL_INTERRUPT, CONTROL_EXEC, CONTROL_SOCKETS, CONTROL_CONNECTION]
             .contains(&order)
+}
+
+fn ignores_interrupts(pid: Pid) -> bool {
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).unwrap_or_default();
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (Signal::INT.as_raw() - 1)) != 0)
 }
 
 #[derive(Default)]

@@ -125,6 +125,7 @@ fn task_environment_has_documented_variables() {
         found,
         [
             "EMPTY=".to_owned(),
+            format!("GIT_CEILING_DIRECTORIES={directory}"),
             "GREY_ATTEMPT=3".to_owned(),
             "GREY_CPUS=1".to_owned(),
             "GREY_INDEX=4".to_owned(),

@@ -64,24 +64,27 @@ fn hide_unlisted(argument: clap::Arg) -> clap::Arg {
 
 pub fn build(arguments: &BuildArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     output.must_not_be_names()?;
-    let mut flags = arguments.setting.flags(&arguments.task.0, output)?;
+    let mut flags = arguments.setting.flags(&arguments.task.0, output)?.without_files();
     let reading = Reading::default();
-    let source = arguments.source.clone().or(flags.environment()?.is_none().then(|| "auto".into()));
+    let tenant = arguments.tenant.clone().or_else(|| target.tenant());
+    let job = JobRequest { tenant, ..JobRequest::default() };
+    let unread = reading.inputs(None, output).without_content();
+    let has_default = !flags.prepare(&[], &job, unread)?.environments.is_empty();
+    let source = arguments.source.clone().or((!has_default).then(|| "auto".into()));
     if let Some((flag, source)) =
         task_flags().into_iter().find(|flag| flag.long() == "environment").zip(source)
     {
         flags.add_path(flag, source);
     }
-    let (environments, mut inputs) =
-        (Environments::of_flags(&flags, &[], &reading)?, reading.inputs(None, output));
+    let prepared = output
+        .during_blocking("reading the inputs", || flags.prepare(&[], &job, reading.inputs(None, output)))?;
+    let environments = Environments::of(&prepared, &reading)?;
     if environments.is_empty() {
         return Err(
             Error::usage("there is no environment to build").hint("name a lock file, `auto` or `local`")
         );
     }
-    let tasks = vec![output.during_blocking("reading the inputs", || flags.without_files(&[], &mut inputs))?];
-    let tenant = arguments.tenant.clone().or_else(|| target.tenant());
-    let mut request = JobRequest { tenant, tasks, ..JobRequest::default() };
+    let grey_taskfile::Prepared { mut request, inputs, .. } = prepared;
     block_on(async {
         let client = connect(target, output).await?;
         client.act_for(request.tenant.as_deref());

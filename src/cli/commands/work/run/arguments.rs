@@ -77,15 +77,15 @@ Examples:
   grey run --notify https://ci.example/hook -- make release
   grey run --print-task-file --cpu 2 -- make >job.toml
 
-The task sees PATH, HOME, TMPDIR, LANG, PYTHONUNBUFFERED, its own variables and GREY_TASK, GREY_JOB,
-GREY_INDEX, GREY_ATTEMPT and GREY_OUT. It inherits no variables from your shell.
+In a Git work tree, the task gets the project, and its changes come back. It gets those variables of your shell that the
+command or its source files mention, and settings such as LANG and TZ.
 
 stdout and stderr appear while the task runs. If the task is repeated because its worker was lost or it failed,
 output that was already printed is skipped. If the new output differs, a terminal shows it after a notice. With a
 pipe or a file, the command exits with 125 instead. `--buffered` waits, and prints only the last attempt's output.
 
-Ctrl-C and SIGTERM cancel the task. A closed pipe, as with `| head`, does not. In a project with `like_shell`, Ctrl-C
-sends the program SIGINT, and waits for it until you press Ctrl-C again.")]
+Ctrl-C sends the program SIGINT, and waits for it until you press Ctrl-C again. SIGTERM cancels the task. A closed pipe, as
+with `| head`, does not.")]
 pub struct RunArguments {
     #[command(flatten)]
     pub task: TaskArguments,

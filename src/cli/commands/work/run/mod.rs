@@ -6,12 +6,11 @@ mod following;
 mod interactive;
 
 use std::io::IsTerminal;
-use std::path::Path;
 
 pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, TaskArguments, for_shell, with_options};
 pub use attach::{AttachArguments, attach};
 use following::{Following, block_on_run};
-use grey_api::{JobRequest, TaskRequest};
+use grey_api::TaskRequest;
 use grey_client::connection::session::Target;
 use grey_client::connection::stop_signals::{StopSignals, is_stopping};
 use grey_client::environment::Environments;
@@ -20,11 +19,12 @@ use grey_client::files::atomic_file::writable;
 use grey_client::inside::forwarding::Forwarding;
 use grey_client::results::destination::Destination;
 use grey_client::run::record::{View, Wishes, remember};
+use grey_client::submission::prepare::Mode;
 use grey_client::submission::{Origin, Submission};
 use grey_client::waiting::task::OnSignal;
 use grey_client::{Progress, Reporter};
 use grey_inputs::Inputs;
-use grey_taskfile::FlaggedTask;
+use grey_taskfile::{FlaggedTask, Prepared};
 
 use super::dry_run;
 use crate::cli::output::Output;
@@ -32,27 +32,33 @@ use crate::cli::output::Output;
 pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     arguments.check_terminal()?;
     let flags = arguments.setting.flags(&arguments.task.0, output)?;
-    let project = flags.project().filter(|_| arguments.interactive).map(Path::to_owned);
+    let project = flags.project().filter(|_| arguments.interactive);
     let results = flags.results(arguments.results.as_deref())?.or(project);
     if arguments.print_task_file {
         output.bytes(flags.task_file(&arguments.command, &arguments.job())?.as_bytes())?;
         return Ok(0);
     }
-    let mut inputs = arguments.reading.settings().inputs(results.as_deref(), output);
-    if arguments.dry_run {
-        inputs = inputs.previewing();
-        output.during_blocking("listing the inputs", || flags.request(&arguments.command, &mut inputs))?;
-        Environments::of_flags(&flags, &arguments.command, &arguments.reading.settings())?
-            .describe(target, output)?;
-        return dry_run::print(&inputs, output);
-    }
-    if arguments.interactive {
+    if arguments.interactive && !arguments.dry_run {
         interactive::must_have_terminal()?;
     }
     writable("--proof", arguments.proof.as_deref())?;
+    let mode = if arguments.dry_run { Mode::Preview } else { Mode::Submit };
+    let preparation = arguments.reading.preparation(results.as_deref(), mode, target)?;
     let results = results.as_deref().map(Destination::of).transpose()?;
-    let task = task(arguments, &flags, results.as_ref(), &mut inputs, output)?;
-    let environments = Environments::of_flags(&flags, &arguments.command, &arguments.reading.settings())?;
+    let mut ready =
+        preparation.run(output, |inputs| flags.prepare(&arguments.command, &arguments.job(), inputs))?;
+    let Prepared { request, inputs, is_like_shell, .. } = &mut ready.prepared;
+    let is_like_shell = *is_like_shell;
+    let task = request.tasks.first_mut().ok_or_else(|| Error::failed("the command has no task"))?;
+    attach_streams(arguments, &flags, task, inputs, output)?;
+    if arguments.dry_run {
+        Environments::of(&ready.prepared, &preparation.reading)?.describe(target, output)?;
+        return dry_run::print(&ready.prepared.inputs, output);
+    }
+    if arguments.interactive && results.is_none() {
+        output
+            .note("no files will come back; `grey init` or --project . sends yours, and fetches the changes");
+    }
     let view = View {
         ports: arguments.port.clone(),
         is_buffered: arguments.buffered,
@@ -60,12 +66,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         stop_grace_ms: task.stop_grace_ms.unwrap_or(0),
     };
     let wishes = &Wishes { results, proof: arguments.proof.clone(), view };
-    let request =
-        JobRequest { name: task.name.clone().unwrap_or_default(), tasks: vec![task], ..arguments.job() };
-    let origin = if flags.is_like_shell() { Origin::RunLikeShell } else { Origin::Run };
-    let env_file = arguments.reading.env_file();
-    let submission =
-        Submission { request, inputs, environments, results: wishes.results.as_ref(), env_file, origin };
+    let submission = Submission::new(ready, &preparation.reading, wishes.results.as_ref(), Origin::Run)?;
     block_on_run(async {
         let ports =
             if arguments.detach { Forwarding::default() } else { Forwarding::bind(&arguments.port).await? };
@@ -96,11 +97,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             return Ok(0);
         }
         // A program with a terminal gets Ctrl-C from there.
-        let on_signal = if origin == Origin::RunLikeShell && !has_terminal {
-            OnSignal::Interrupt
-        } else {
-            OnSignal::Cancel
-        };
+        let on_signal = if is_like_shell && !has_terminal { OnSignal::Interrupt } else { OnSignal::Cancel };
         let following = Following {
             client,
             task,
@@ -111,33 +108,29 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             record,
             output,
         };
-        let exit_status = following.until_end(ports, stops).await?;
-        if exit_status != 0 && !is_stopping() {
-            sent.not_sent.report_after_failure(output);
-        }
-        Ok(exit_status)
+        following.until_end(ports, stops).await
     })
 }
 
-/// The task of the command. Adds its files to `inputs`.
-fn task(
+/// Gives the task the streams of this command, which no document can name: a pipe as its input, or a terminal.
+fn attach_streams(
     arguments: &RunArguments,
     flags: &FlaggedTask,
-    results: Option<&Destination>,
+    task: &mut TaskRequest,
     inputs: &mut Inputs,
     output: &Output,
-) -> Result<TaskRequest, Error> {
-    let mut gather = || flags.request(&arguments.command, inputs);
-    // Progress would overwrite the text that a person types.
-    let is_typed = flags.reads_own_stdin() && std::io::stdin().is_terminal();
-    let mut task = if is_typed { gather() } else { output.during_blocking("reading the inputs", gather) }?;
-    if arguments.interactive {
-        interactive::adapt(&mut task, arguments.linger)?;
-        if results.is_none() {
-            output.note(
-                "no files will come back; `grey init` or --project . sends yours, and fetches the changes",
-            );
+) -> Result<(), Error> {
+    if let Some(pipe) = flags.piped_stdin() {
+        // Progress would overwrite the text that a person types.
+        if flags.reads_own_stdin() && std::io::stdin().is_terminal() {
+            inputs.read_pipe(pipe)?;
+        } else {
+            output.during_blocking("reading standard input", || inputs.read_pipe(pipe))?;
         }
+        task.stdin = inputs.stdin.take();
     }
-    Ok(task)
+    if arguments.interactive {
+        interactive::adapt(task, arguments.linger)?;
+    }
+    Ok(())
 }

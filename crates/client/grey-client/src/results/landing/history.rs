@@ -19,7 +19,7 @@ const MAX_BYTES: u64 = 64 << 20;
 type Entry = [u8; 16];
 
 #[derive(Default)]
-pub(super) struct History {
+pub(crate) struct History {
     directory: PathBuf,
     /// Those of its subdirectories, into which other commands may have fetched. They are only read.
     below: HashMap<PathBuf, History>,
@@ -41,13 +41,22 @@ fn entry(path: &Path, content: &PathContent) -> Entry {
     hash.finish().0.first_chunk().copied().unwrap_or_default()
 }
 
+/// The entry which says that a cluster has had this file.
+fn entry_of_cluster(cluster: &str, path: &Path, digest: &Digest) -> Entry {
+    let mut hash = DigestBuilder::domain("grey/fetched-from/v1");
+    hash.field(cluster.as_bytes());
+    hash.field(&grey_files::portable(path));
+    hash.field(&digest.0);
+    hash.finish().0.first_chunk().copied().unwrap_or_default()
+}
+
 fn file_name(directory: &Path) -> String {
     Digest::of(directory.as_os_str().as_encoded_bytes()).to_string()
 }
 
 impl History {
     /// The history of a directory, whose path has no symlinks.
-    pub(super) fn open(directory: &Path) -> History {
+    pub(crate) fn open(directory: &Path) -> History {
         let folder = cache_directory().map(|cache| cache.join("fetched"));
         let folder = folder.filter(|folder| std::fs::create_dir_all(folder).is_ok());
         folder.iter().for_each(|folder| remove_old_records(folder));
@@ -74,16 +83,32 @@ impl History {
         }
     }
 
+    pub(super) fn add_origin(&mut self, cluster: &str, path: &Path, digest: &Digest) {
+        if let Some(file) = &mut self.file {
+            drop(file.write_all(&entry_of_cluster(cluster, path, digest)));
+        }
+    }
+
+    /// Whether this file was fetched from that cluster, so that sending it there discloses nothing.
+    pub(crate) fn has_origin(&mut self, cluster: &str, path: &Path, digest: &Digest) -> bool {
+        self.has_anywhere(path, |path| entry_of_cluster(cluster, path, digest))
+    }
+
     pub(super) fn has(&mut self, path: &Path, content: &PathContent) -> bool {
+        self.has_anywhere(path, |path| entry(path, content))
+    }
+
+    /// Whether this history has the entry of a path, or that of a directory on its way has the entry of the rest.
+    fn has_anywhere(&mut self, path: &Path, entry_of: impl Fn(&Path) -> Entry) -> bool {
         let mut between = path.ancestors().skip(1).filter(|above| !above.as_os_str().is_empty());
-        self.lists(path, content)
+        self.has_entry(entry_of(path))
             || between.any(|above| {
                 let new = || History {
                     path: self.path.with_file_name(file_name(&self.directory.join(above))),
                     ..History::default()
                 };
                 let history = self.below.entry(above.to_owned()).or_insert_with(new);
-                path.strip_prefix(above).is_ok_and(|rest| history.lists(rest, content))
+                path.strip_prefix(above).is_ok_and(|rest| history.has_entry(entry_of(rest)))
             })
     }
 
@@ -99,8 +124,7 @@ impl History {
             .collect()
     }
 
-    fn lists(&mut self, path: &Path, content: &PathContent) -> bool {
-        let wanted = entry(path, content);
+    fn has_entry(&mut self, wanted: Entry) -> bool {
         // Another command may have fetched the file a moment ago.
         if !self.known.contains(&wanted)
             && let Ok(bytes) = self.unread()

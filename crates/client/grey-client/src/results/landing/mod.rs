@@ -6,7 +6,7 @@
 mod action;
 mod changes;
 mod handover;
-mod history;
+pub(crate) mod history;
 mod report;
 mod update;
 
@@ -65,6 +65,8 @@ struct State {
     spares_rebuildable: bool,
     is_temporary: bool,
     history: Option<History>,
+    /// The cluster from which the files come, if this command knows it.
+    cluster: Option<String>,
     ways: BTreeMap<PathBuf, Way>,
     /// This fetch's directory in [`KEPT`], once it has one.
     kept: Option<PathBuf>,
@@ -130,6 +132,11 @@ impl Landing {
     pub fn set_originals(&self, originals: Originals, spares_rebuildable: bool) {
         let mut state = self.state();
         (state.originals, state.spares_rebuildable) = (originals, spares_rebuildable);
+    }
+
+    /// Tells the cluster from which the files come, so that later commands can send them back to it.
+    pub fn set_cluster(&self, cluster: String) {
+        self.state().cluster = Some(cluster);
     }
 
     /// Tells when an earlier command has submitted the job.
@@ -265,6 +272,11 @@ impl Landing {
             sent.is_none() && content.as_ref() != Some(incoming) && *incoming != PathContent::Directory;
         if is_own && !matches!(action, Action::Skip | Action::Conflict) {
             state.history.iter_mut().for_each(|history| history.add(path, incoming));
+        }
+        if let State { history: Some(history), cluster: Some(cluster), .. } = &mut *state
+            && let PathContent::File { digest, .. } = incoming
+        {
+            history.add_origin(cluster, path, digest);
         }
         match action {
             Action::Conflict => drop(state.conflicts.insert(path.to_owned())),

@@ -46,7 +46,7 @@ impl Landing {
         if let Some(source) = sources.find(|path| time(path) > Some(built)) {
             reporter.notify(NoticeKind::InputsDiffer, &format!(
                 "warning: {} is newer than the earlier result {}, but `make` cannot see that in a task; if the task runs \
-                 it, use `make -B`, or `grey run` with `like_shell`",
+                 it, use `make -B`, or run it without the cache",
                 listed([source]),
                 listed([target])
             ));

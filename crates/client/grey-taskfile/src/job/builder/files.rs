@@ -1,21 +1,21 @@
 //! The files of a task: its inputs, those of its items, and its part of the project.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use grey_api::{OutputsRequest, TaskRequest};
 use grey_document::problems::shown;
-use grey_document::spelling::written;
-use grey_inputs::{Inputs, ProjectPart};
+use grey_inputs::{Error, Inputs, ProjectPart};
 use grey_request::{IN_PLACE, PathTemplate, earlier_job};
+use serde_json::Value;
 
 use super::super::items;
 use super::super::local_inputs::{LocalInput, of_items, plain, said};
 use super::super::project_files::{old_outputs, own_packages, selected};
 use super::super::released::Rules;
-use super::{Builder, Entry, Input, Prepared, at};
+use super::{Builder, Entry, Input, Kind, Prepared, at};
 use crate::keys::options::Options;
-use crate::project::WantedEnvironment;
+use crate::project::{DefaultSource, WantedEnvironment};
 
 impl Input {
     fn local<'a>(&'a self, directory: &'a Path, rules: Rules) -> Option<LocalInput<'a>> {
@@ -32,7 +32,79 @@ impl Input {
     }
 }
 
+/// The way in which a task stands to the project of its defaults.
+pub(super) struct Place {
+    /// The project, if only the defaults have named it.
+    unnamed_project: Option<PathBuf>,
+    /// The directory of the project in which a command starts, if that is not its top.
+    start: Option<String>,
+    environment: DefaultSource,
+}
+
+impl Entry {
+    /// Lets a command start in a directory of its project, and find its inputs and outputs there. `below` ends with `/`.
+    fn start_below(&mut self, below: &str, options: &mut Options) {
+        options.insert("workdir".to_owned(), below.trim_end_matches('/').into());
+        for input in &mut self.inputs {
+            if let Some(place) = input.to.as_ref().or(input.path.as_ref()) {
+                input.to = Some(format!("{below}{place}"));
+            }
+        }
+        // The worker looks for outputs from the top of the project, and of $GREY_OUT.
+        if !self.command.iter().any(|word| word.contains(grey_variables::OUT)) {
+            let prefix = grey_io::pattern::escape(below);
+            for pattern in self.outputs.iter_mut().chain(&mut self.optional_outputs) {
+                pattern.insert_str(0, &prefix);
+            }
+        }
+        for path in options.get_mut("output_paths").and_then(Value::as_array_mut).into_iter().flatten() {
+            *path = format!("{below}{}", path.as_str().unwrap_or_default()).into();
+        }
+    }
+}
+
 impl Builder<'_> {
+    /// Applies the defaults of the project and `--cache` to the options of a task, and finds its place in the project.
+    pub(super) fn place(&mut self, entry: &mut Entry, mut options: Options) -> (Options, Place) {
+        let is_command = entry.kind == Kind::Command;
+        let environment = if self.is_version_2 { DefaultSource::LockFile } else { DefaultSource::None };
+        let mut place = Place { unnamed_project: None, start: None, environment };
+        let may_take_work_tree = is_command && entry.inputs.is_empty();
+        let defaults =
+            self.project_defaults.and_then(|defaults| defaults.for_task(may_take_work_tree, &options));
+        if let Some(defaults) = &defaults {
+            if defaults.has_file() {
+                place.environment = DefaultSource::LockFile;
+            }
+            if defaults.sends_project() && !options.contains_key("project") {
+                place.unnamed_project = Some(self.directory.join(&defaults.top));
+                if !defaults.has_file() {
+                    place.environment = DefaultSource::AtTop;
+                }
+            }
+            let may_move = defaults.gives_project(&options) && !options.contains_key("workdir");
+            if may_move && is_command && entry.each.is_none() && !defaults.below.is_empty() {
+                entry.start_below(&defaults.below, &mut options);
+                place.start = Some(defaults.below.trim_end_matches('/').to_owned());
+            } else if place.unnamed_project.is_some() {
+                self.note_start(defaults, &options);
+            }
+            options = defaults.apply(options);
+        }
+        if self.is_version_2 || defaults.is_some_and(|defaults| defaults.has_file()) {
+            options.entry("keep_on_cancel").or_insert(true.into());
+        }
+        // The flag is a default, but `refresh` also replaces the setting of a task that is cached anyway.
+        let own_cache = options.get("cache");
+        let is_replaced = self.cache == Some("refresh") && own_cache.is_some_and(|own| *own != "off");
+        if let Some(cache) = self.cache
+            && (own_cache.is_none() || is_replaced)
+        {
+            options.insert("cache".to_owned(), cache.into());
+        }
+        (options, place)
+    }
+
     /// Adds the files of a task to `inputs`, and returns its inputs from other tasks.
     pub(super) fn add_inputs(
         &mut self,
@@ -48,10 +120,10 @@ impl Builder<'_> {
                 let path = if path.is_empty() { IN_PLACE.to_owned() } else { path };
                 inputs_from.push(OutputsRequest { task: task.clone(), path });
             } else if !(entry.each.is_some() && input.has_braces())
-                && let Some(Err(message)) =
+                && let Some(Err(error)) =
                     input.local(self.directory, self.rules).map(|local| local.add(inputs))
             {
-                self.problems.note(&at(position, &["inputs".into(), number.into()]), message);
+                self.refuse(&at(position, &["inputs".into(), number.into()]), error);
             }
         }
         inputs_from
@@ -82,7 +154,7 @@ impl Builder<'_> {
         let (by_item, shared): (Vec<_>, Vec<_>) =
             with_braces.into_iter().partition(|input| input.is_by_item(&template));
         let mut own = inputs.another();
-        let mut added = shared.iter().try_for_each(|input| input.add(&mut own));
+        let mut added = shared.iter().try_for_each(|input| input.add(&mut own)).map_err(|error| said(&error));
         task.inputs.append(&mut own.files);
         task.directories.append(&mut own.directories);
         inputs.absorb(&mut own);
@@ -99,30 +171,22 @@ impl Builder<'_> {
         }
     }
 
-    /// Applies the defaults of the project, and adds its files. Returns the other options, and the task's environment.
+    /// Adds the files of the project. Returns the other options, and the task's environment.
     pub(super) fn add_project(
         &mut self,
         position: usize,
         entry: &Entry,
         mut options: Options,
-        inputs_from: &[OutputsRequest],
+        place: &Place,
         inputs: &mut Inputs,
     ) -> (Options, Option<WantedEnvironment>) {
-        if let Some(defaults) = self.project_defaults {
-            if defaults.sends_project() && !options.contains_key("project") {
-                inputs.confine(&self.directory.join(&defaults.top));
-                self.note_start(defaults, &options);
-            }
-            options = defaults.apply(options);
-        }
-        let is_version_2 = self.is_version_2 || self.project_defaults.is_some();
-        if is_version_2 {
-            options.entry("keep_on_cancel").or_insert(true.into());
+        if let Some(project) = &place.unnamed_project {
+            inputs.confine(project);
         }
         let project = options.remove("project").and_then(|path| Some(self.directory.join(path.as_str()?)));
         let project = project.or_else(|| entry.project_files.as_ref().map(|_| self.directory.join(".")));
         let environment =
-            WantedEnvironment::take(&mut options, self.directory, project.as_deref(), is_version_2);
+            WantedEnvironment::take(&mut options, self.directory, project.as_deref(), place.environment);
         if let Some(top) = &project {
             let mut part = ProjectPart::default();
             if let Some(files) = &entry.project_files {
@@ -139,56 +203,67 @@ impl Builder<'_> {
                     }
                 }
             }
-            self.settle_old_outputs(top, entry, inputs_from, &mut part);
-            if let Err(error) = inputs.add_project(top, part) {
-                self.problems.note(&at(position, &["project".into()]), said(error));
+            self.settle_old_outputs(top, entry, &mut part);
+            let added = inputs.add_project(top, part).and_then(|()| must_have_start(top, place, inputs));
+            if let Err(error) = added {
+                self.refuse(&at(position, &["project".into()]), error);
             }
         }
         (options, environment)
     }
 
-    /// Keeps a stage from reading the project's copy of a file that a stage writes, or warns of that.
-    fn settle_old_outputs(
-        &mut self,
-        top: &Path,
-        entry: &Entry,
-        inputs_from: &[OutputsRequest],
-        part: &mut ProjectPart,
-    ) {
-        let of_items = entry.each.iter().flat_map(|each| each.from.iter().chain(&each.after));
-        let earlier = inputs_from.iter().map(|input| &input.task).chain(&entry.after).chain(&entry.after_any);
-        let earlier = BTreeSet::from_iter(earlier.chain(of_items));
-        // A stage's own old outputs count too, because it would pass them on with the new ones.
-        let is_in_place = self.has_files_in_place;
-        let outputs = self.outputs.iter().filter(|(stage, _)| is_in_place || earlier.contains(stage));
-        let outputs = Vec::from_iter(outputs.flat_map(|(_, patterns)| patterns).cloned());
+    /// The names of the stages that finish before a task, also through others.
+    fn earlier_stages<'e>(&'e self, entry: &'e Entry) -> BTreeSet<&'e String> {
+        let mut found = BTreeSet::new();
+        let mut open = Vec::from_iter(entry.awaited());
+        while let Some(name) = open.pop() {
+            if found.insert(name) {
+                open.extend(self.awaited.get(name).into_iter().flatten());
+            }
+        }
+        found
+    }
+
+    /// Keeps a stage from reading the project's copy of a file that an earlier stage writes.
+    fn settle_old_outputs(&mut self, top: &Path, entry: &Entry, part: &mut ProjectPart) {
+        let outputs = if self.has_files_in_place {
+            // A stage's own old outputs count too, because it would pass them on with the new ones.
+            Vec::from_iter(self.outputs.values().flatten().cloned())
+        } else if self.rules == Rules::Present {
+            let earlier = self.earlier_stages(entry).into_iter().filter_map(|name| self.outputs.get(name));
+            Vec::from_iter(earlier.flatten().cloned())
+        } else {
+            Vec::new()
+        };
         if outputs.is_empty() {
             return;
         }
         let listing = self.projects.listing(top, &self.prepared.inputs);
         // A pattern such as `*.csv` may also match files that no stage writes, which its author has to hear.
-        let doubtful = outputs
-            .iter()
-            .filter(|pattern| !is_in_place || pattern.words().iter().any(|word| word.contains('*')));
+        let doubtful = outputs.iter().filter(|pattern| pattern.words().iter().any(|word| word.contains('*')));
         let mut old = old_outputs(&listing, part, doubtful.cloned().collect());
-        if is_in_place {
-            part.outputs = outputs;
-            old.retain(|path| !part.has(path, false));
-        }
+        part.outputs = outputs;
+        old.retain(|path| !part.has(path, false));
+        let Some(first) = old.first() else { return };
         let more = if old.len() > 1 { format!(" and {} more", old.len() - 1) } else { String::new() };
-        let to = written(self.format, "to", &IN_PLACE.into());
-        let note = old.first().map(|first| match is_in_place {
-            true => format!(
-                "stages do not get the project's `{}`{more}, because an output matches; name a source file in `project_files`",
-                shown(first)
-            ),
-            false => format!(
-                "warning: `{}` gets the project's old `{}`{more}, not the one that an earlier stage writes; `from` with {to} replaces it",
-                shown(&entry.name),
-                shown(first)
-            ),
-        });
-        let notes = &mut self.prepared.notes;
-        notes.extend(note.filter(|note| !notes.contains(note)));
+        let note = format!(
+            "stages do not get the project's `{}`{more}, because an output matches; name a source file in `project_files`",
+            shown(first)
+        );
+        if !self.prepared.notes.contains(&note) {
+            self.prepared.notes.push(note);
+        }
     }
+}
+
+/// Fails if the project lacks the directory in which a command starts.
+fn must_have_start(top: &Path, place: &Place, inputs: &Inputs) -> Result<(), Error> {
+    let Some(start) = &place.start else { return Ok(()) };
+    if inputs.paths_of(top).is_none_or(|paths| paths.contains(start.as_bytes())) {
+        return Ok(());
+    }
+    let start = shown(start);
+    Err(Error::usage(format!("the project leaves out `{start}`, so the task cannot start there")).hint(format!(
+        "change the directory, add `!/{start}/` to .greyignore, let --results name another one, or use --no-defaults"
+    )))
 }

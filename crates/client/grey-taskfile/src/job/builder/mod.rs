@@ -1,6 +1,7 @@
-//! Makes a request of the values of a task file.
+//! Makes a request of a task document: the values of a task file, or those of the flags of a command.
 
 mod files;
+mod times;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,14 +10,15 @@ use grey_api::{BlobRequest, ErrorCode, JobRequest, MAX_REQUEST_BYTES, Problem, T
 use grey_document::problems::{Problems, Step, shown};
 use grey_document::spelling::written;
 use grey_document::syntax::Format;
-use grey_inputs::{Image, Inputs};
+use grey_inputs::{Error, Image, Inputs};
 use grey_io::pattern::Pattern;
 use grey_io::suggest::closest_match;
 use grey_proof::DIRECTORY_MARK;
-use grey_request::{Calendar, amount, check_job, names_index};
+use grey_request::{Calendar, amount, check_job, must_be_repeatable, names_index};
 use serde::Deserialize;
 use serde_json::Value;
 
+use self::times::TimeLists;
 use super::braces::Array;
 use super::empty::EmptyTasks;
 use super::gather;
@@ -77,6 +79,8 @@ struct Entry {
     name: String,
     #[serde(default)]
     command: Vec<String>,
+    #[serde(default)]
+    kind: Kind,
     count: Option<u32>,
     each: Option<Each>,
     #[serde(default)]
@@ -95,12 +99,53 @@ struct Entry {
     options: Options,
 }
 
+impl Entry {
+    /// The names of the tasks that must finish first.
+    fn awaited(&self) -> impl Iterator<Item = &String> {
+        let of_items = self.each.iter().flat_map(|each| each.from.iter().chain(&each.after));
+        let of_files = self.inputs.iter().filter_map(|input| input.from.as_ref());
+        of_files.chain(&self.after).chain(&self.after_any).chain(of_items)
+    }
+}
+
 /// Files for the working directory: exactly one of `path` and `from`.
 #[derive(Deserialize)]
 struct Input {
     path: Option<String>,
     from: Option<String>,
     to: Option<String>,
+}
+
+/// The two kinds of work.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    /// It must follow from its description.
+    #[default]
+    Declared,
+    /// It stands in for a shell.
+    Command,
+}
+
+/// The facts about a task that its request lacks.
+#[derive(Debug, Clone, Copy)]
+pub struct TaskFacts {
+    /// A command counts as declared work if it has to be repeatable, or if its project has `like_shell = false`.
+    pub kind: Kind,
+    /// Whether the task itself asks for the download cache, and not only the defaults of its project.
+    pub names_download_cache: bool,
+}
+
+/// The things beside a document that decide about its job.
+#[derive(Clone, Copy, Default)]
+pub struct Context<'a> {
+    /// As seen from the document's directory.
+    pub defaults: Option<&'a ProjectDefaults>,
+    pub rules: Rules,
+    /// The value of `grey submit --cache`.
+    pub cache: Option<&'a str>,
+    /// For `grey verify`: whether arrays get their index as they do with that flag, although they stay uncached.
+    pub is_indexed_as_cached: bool,
 }
 
 /// A job that is ready for submission, with its inputs.
@@ -116,6 +161,10 @@ pub struct Prepared {
     pub schedule: Option<ScheduleSettings>,
     /// Whether results arrive under the names of stages.
     pub results_by_stage: bool,
+    /// For each task of the request.
+    pub facts: Vec<TaskFacts>,
+    /// False if the project has `like_shell = false`.
+    pub is_like_shell: bool,
 }
 
 /// Whether two names differ in accents only: `ä` is one character or two.
@@ -128,29 +177,14 @@ fn looks_equal(left: &str, right: &str) -> bool {
     left.len() == right.len() && left.iter().zip(&right).all(similar)
 }
 
-/// Makes a request of a job, and adds its problems to those of its file.
-pub fn build<'a>(
-    job: Job,
-    format: Format,
-    directory: &'a Path,
-    problems: Problems<'a>,
-    inputs: Inputs,
-    project_defaults: Option<&'a ProjectDefaults>,
-    rules: Rules,
-) -> (Prepared, Problems<'a>) {
-    project_defaults.inspect(|defaults| defaults.note_use(&inputs));
-    let mut builder =
-        Builder { project_defaults, rules, ..Builder::new(format, directory, problems, inputs) };
-    builder.add(job);
-    (builder.prepared, builder.problems)
-}
-
 /// A request in the making.
-struct Builder<'a> {
+pub(super) struct Builder<'a> {
     format: Format,
     directory: &'a Path,
-    problems: Problems<'a>,
-    prepared: Prepared,
+    pub(super) problems: Problems<'a>,
+    /// The first problem with a file, with its exit status and its hint. Flags have no lines to which it could point.
+    pub(super) first_error: Option<Error>,
+    pub(super) prepared: Prepared,
     /// The position in the file of each task of the request.
     positions: Vec<usize>,
     /// Archives that were read, because many tasks may name the same one.
@@ -159,15 +193,22 @@ struct Builder<'a> {
     /// The size of the request's tasks as JSON.
     tasks_bytes: usize,
     is_version_2: bool,
+    /// Whether the document has one entry. Its tasks then share their reading of the project with no others.
+    is_single_task: bool,
     project_defaults: Option<&'a ProjectDefaults>,
     index_search: IndexSearch,
     rules: Rules,
+    cache: Option<&'a str>,
+    is_indexed_as_cached: bool,
+    times: TimeLists,
     mentions: Mentions,
     /// By the position of each array in the file.
     arrays: BTreeMap<usize, ArrayFacts>,
     projects: Projects,
     /// The outputs that the tasks of each name declare.
     outputs: BTreeMap<String, BTreeSet<Pattern>>,
+    /// The names that the tasks of each name wait for.
+    awaited: BTreeMap<String, BTreeSet<String>>,
     /// Whether any stage takes files with `to = "."`.
     has_files_in_place: bool,
 }
@@ -189,32 +230,53 @@ fn at(position: usize, inner: &[Step]) -> Vec<Step> {
 }
 
 impl<'a> Builder<'a> {
-    fn new(format: Format, directory: &'a Path, problems: Problems<'a>, inputs: Inputs) -> Builder<'a> {
-        let prepared = Prepared { inputs, ..Prepared::default() };
-        let (positions, archives, empty, index_search, arrays) = Default::default();
+    pub(super) fn new(
+        format: Format,
+        directory: &'a Path,
+        problems: Problems<'a>,
+        inputs: Inputs,
+        Context { defaults, rules, cache, is_indexed_as_cached }: Context<'a>,
+    ) -> Builder<'a> {
+        if let Some(defaults) = defaults {
+            defaults.note_use(&inputs);
+        }
+        let is_like_shell = defaults.is_none_or(|defaults| defaults.is_like_shell);
         Builder {
             format,
             directory,
             problems,
-            prepared,
-            positions,
-            archives,
-            empty,
+            first_error: None,
+            prepared: Prepared { inputs, is_like_shell, ..Prepared::default() },
+            positions: Vec::new(),
+            archives: BTreeMap::new(),
+            empty: EmptyTasks::default(),
             tasks_bytes: 0,
             is_version_2: false,
-            project_defaults: None,
-            index_search,
-            rules: Rules::Present,
+            is_single_task: false,
+            project_defaults: defaults,
+            index_search: IndexSearch::default(),
+            rules,
+            cache,
+            is_indexed_as_cached,
+            times: TimeLists::default(),
             mentions: Mentions::default(),
-            arrays,
+            arrays: BTreeMap::new(),
             projects: Projects::default(),
             outputs: BTreeMap::new(),
+            awaited: BTreeMap::new(),
             has_files_in_place: false,
         }
     }
 
-    fn add(&mut self, mut job: Job) {
+    /// Records a problem with a file of a task.
+    fn refuse(&mut self, path: &[Step], error: Error) {
+        self.problems.note(path, said(&error));
+        self.first_error.get_or_insert(error);
+    }
+
+    pub(super) fn add(&mut self, mut job: Job) {
         self.is_version_2 = job.version >= Some(2);
+        self.is_single_task = job.task.len() == 1;
         self.prepared.results_by_stage = job.results_by_stage.unwrap_or(self.is_version_2);
         if let Some(cache) = job.cache {
             job.defaults.entry("cache").or_insert(cache);
@@ -237,6 +299,7 @@ impl<'a> Builder<'a> {
                 entry.outputs.iter().chain(&entry.optional_outputs).map(String::as_str).chain(paths);
             let patterns = outputs.filter_map(|output| declared(output, self.rules));
             self.outputs.entry(entry.name.clone()).or_default().extend(patterns);
+            self.awaited.entry(entry.name.clone()).or_default().extend(entry.awaited().cloned());
             self.has_files_in_place |= entry.inputs.iter().any(Input::is_in_place);
             self.add_mentions(entry, &job.defaults);
         }
@@ -253,6 +316,10 @@ impl<'a> Builder<'a> {
         if let Err(message) = self.empty.bypass(&mut self.prepared.request.tasks, &mut self.prepared.inputs) {
             self.problems.note(&["task".into()], message);
         }
+    }
+
+    /// Finds the mistakes that the author of a task file should hear of before its submission.
+    pub(super) fn check(&mut self) {
         // `grey verify` shows no notes, and checks a request of the released rules itself.
         if self.problems.are_none() && self.rules == Rules::Present {
             self.check_braces();
@@ -327,7 +394,15 @@ impl<'a> Builder<'a> {
     }
 
     fn add_task(&mut self, position: usize, mut entry: Entry, defaults: &Options) {
+        self.note_dropped_keys(position, &entry, defaults);
+        let own_options = options::with_defaults(core::mem::take(&mut entry.options), defaults);
+        let names_download_cache = own_options.contains_key("download_cache");
+        let (options, place) = self.place(&mut entry, own_options);
+        let kind = self.kind_of(&entry, &options);
         let mut inputs = self.prepared.inputs.another();
+        if kind == Kind::Command && self.is_single_task {
+            inputs.keep_ignored_directories();
+        }
         let inputs_from = self.add_inputs(position, &entry, &mut inputs);
         for (number, pattern) in entry.outputs.iter().enumerate() {
             if let Some(message) = items::variable_in_output(pattern) {
@@ -337,23 +412,9 @@ impl<'a> Builder<'a> {
         if let Some(stdin) = &entry.stdin
             && let Err(error) = inputs.read_stdin(&self.path(stdin))
         {
-            self.problems.note(&at(position, &["stdin".into()]), said(error));
+            self.refuse(&at(position, &["stdin".into()]), error);
         }
-        let dropped = options::dropped(&entry.options, defaults);
-        if !dropped.is_empty() {
-            let loss = format!("replaces a table of `defaults`, so it lacks `{}`", dropped.join("`, `"));
-            // A generated file can have 100,000 such tasks.
-            if !self.prepared.notes.iter().any(|note| note.contains(&loss)) {
-                let note = format!(
-                    "task {} {loss}; repeat the missing keys in each task that sets this table",
-                    position + 1
-                );
-                self.prepared.notes.push(note);
-            }
-        }
-        let options = options::with_defaults(core::mem::take(&mut entry.options), defaults);
-        let (mut options, environment) =
-            self.add_project(position, &entry, options, &inputs_from, &mut inputs);
+        let (mut options, environment) = self.add_project(position, &entry, options, &place, &mut inputs);
         let (image, trees) = (options.remove("image"), options.remove("trees"));
         let image = image.and_then(|file| self.archive(position, "image", file.as_str()?));
         let trees = trees.iter().filter_map(Value::as_object).flatten().filter_map(|(path, file)| {
@@ -390,6 +451,9 @@ impl<'a> Builder<'a> {
         };
         notes.extend(items::variable_in_value(&task.env).filter(|note| !notes.contains(note)));
         notes.extend(items::missing_directory(&task, self.format).filter(|note| !notes.contains(note)));
+        if self.prepared.is_like_shell && !must_be_repeatable(&task) {
+            task.input_times = self.times.of(&task, &mut inputs);
+        }
         self.prepared.inputs.absorb(&mut inputs);
         if let Some(each) = entry.each {
             let has_inputs = !entry.inputs.is_empty() || !task.directories.is_empty();
@@ -401,7 +465,31 @@ impl<'a> Builder<'a> {
         self.tasks_bytes += serde_json::to_vec(&task).map_or(0, |json| json.len() + 1);
         self.prepared.environments.extend(environment.map(|wanted| (self.positions.len(), wanted)));
         self.prepared.request.tasks.push(task);
+        self.prepared.facts.push(TaskFacts { kind, names_download_cache });
         self.positions.push(position);
+    }
+
+    fn note_dropped_keys(&mut self, position: usize, entry: &Entry, defaults: &Options) {
+        let dropped = options::dropped(&entry.options, defaults);
+        if !dropped.is_empty() {
+            let loss = format!("replaces a table of `defaults`, so it lacks `{}`", dropped.join("`, `"));
+            // A generated file can have 100,000 such tasks.
+            if !self.prepared.notes.iter().any(|note| note.contains(&loss)) {
+                let note = format!(
+                    "task {} {loss}; repeat the missing keys in each task that sets this table",
+                    position + 1
+                );
+                self.prepared.notes.push(note);
+            }
+        }
+    }
+
+    fn kind_of(&self, entry: &Entry, options: &Options) -> Kind {
+        if self.prepared.is_like_shell && !options::ask_for_repetition(options) {
+            entry.kind
+        } else {
+            Kind::Declared
+        }
     }
 
     /// Items, inputs and outputs have paths from the top of a task's directory, so the program starts there, too.
@@ -425,11 +513,14 @@ impl<'a> Builder<'a> {
         task: &mut TaskRequest,
     ) -> bool {
         each.hidden = each.hidden.or(Some(!self.is_version_2));
-        let (key, index, allow_empty) = (
-            each.key(),
-            each.index,
-            each.allow_empty.unwrap_or(self.is_version_2 && !each.lacks_directory(self.directory)),
-        );
+        let key = each.key();
+        let index = each.index;
+        let may_be_empty = match self.rules {
+            // An earlier stage may find nothing, but a pattern without files is more often a typo.
+            Rules::Present => each.from.is_some(),
+            Rules::Released => !each.lacks_directory(self.directory),
+        };
+        let allow_empty = each.allow_empty.unwrap_or(self.is_version_2 && may_be_empty);
         (task.items_from, task.items_after) = (each.from.clone(), each.after.clone());
         task.allow_empty = each.from.is_some() && allow_empty;
         task.keep_going = each.from.is_some() && each.keep_going.unwrap_or(self.is_version_2);
@@ -495,7 +586,11 @@ impl<'a> Builder<'a> {
     /// Decides whether the tasks of an array get their index. `setting` is the value of the key.
     fn set_index(&mut self, setting: Option<bool>, task: &mut TaskRequest) {
         task.no_index = setting == Some(false);
-        if setting.unwrap_or(!self.is_version_2) || names_index(task) {
+        // Only the cache gains from a task without its index.
+        let is_uncached = self.rules == Rules::Present
+            && !self.is_indexed_as_cached
+            && task.cache.as_ref().is_none_or(|cache| cache == "off");
+        if setting.unwrap_or(!self.is_version_2 || is_uncached) || names_index(task) {
             return;
         }
         let name =
@@ -581,7 +676,7 @@ impl<'a> Builder<'a> {
                 Some(read)
             }
             Err(error) => {
-                self.problems.note(&at(position, &[key.into()]), said(error));
+                self.refuse(&at(position, &[key.into()]), error);
                 None
             }
         }

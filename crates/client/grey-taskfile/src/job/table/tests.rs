@@ -3,7 +3,7 @@
 use grey_inputs::Inputs;
 
 use crate::job::items::texts;
-use crate::job::{Prepared, Rules, read_by_rules};
+use crate::job::{Context, Prepared, Rules, read_in};
 
 /// Reads a task with these further keys in `each`, whose command has these words.
 fn prepared(rules: Rules, table: &[u8], each: &str, words: &str) -> Result<Prepared, String> {
@@ -12,7 +12,7 @@ fn prepared(rules: Rules, table: &[u8], each: &str, words: &str) -> Result<Prepa
     std::fs::write(directory.path().join("t"), table).unwrap();
     std::fs::write(&path, format!("version = 2\n[[task]]\neach = {{ {each} }}\ncommand = ['x', {words}]"))
         .unwrap();
-    read_by_rules(&path, Inputs::default(), None, rules).map_err(|error| error.message)
+    read_in(&path, Inputs::default(), Context { rules, ..Context::default() }).map_err(|error| error.message)
 }
 
 fn items(prepared: &Prepared) -> Vec<String> {

@@ -1,0 +1,47 @@
+//! Recognises the files that usually hold credentials.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+/// The endings of `.env.*` files that are meant to be shared.
+const TEMPLATES: [&str; 5] = [".example", ".sample", ".template", ".dist", ".defaults"];
+/// The files in which well-known programs keep logins.
+const LOGINS: &str = ".netrc .pgpass .envrc .npmrc .pypirc .git-credentials credentials credentials.json kaggle.json \
+                      secrets.toml secrets.yaml secrets.yml secrets.json";
+/// No private key is larger.
+const MAX_KEY_BYTES: u64 = 16 * 1024;
+/// As many as `id_ed25519` has.
+const MAX_KEY_DIGITS: usize = 5;
+/// The first line of a key is shorter.
+const HEAD_BYTES: u64 = 64;
+
+/// Whether a name is that of a file with secret variables.
+pub fn is_env_file(name: &str) -> bool {
+    let is_template = TEMPLATES.iter().any(|ending| name.ends_with(ending));
+    name.ends_with(".env") || (name.starts_with(".env.") && !is_template)
+}
+
+pub(crate) fn is_secret(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    if is_env_file(&name) || LOGINS.split(' ').any(|known| known == name) {
+        // A virtual environment is often named `.env`.
+        return !path.is_dir();
+    }
+    // Opening every untracked file would double the time of a walk. Data sets often have numbers or digests as names.
+    let is_word = name.bytes().filter(u8::is_ascii_digit).count() <= MAX_KEY_DIGITS
+        && !name.starts_with(char::is_numeric);
+    let may_be_key = path.extension().map_or(is_word, |extension| extension == "pem" || extension == "key");
+    may_be_key && is_private_key(path).unwrap_or(false)
+}
+
+fn is_private_key(path: &Path) -> std::io::Result<bool> {
+    let facts = path.symlink_metadata()?;
+    if !facts.is_file() || facts.len() > MAX_KEY_BYTES {
+        return Ok(false);
+    }
+    let mut head = Vec::new();
+    File::open(path)?.take(HEAD_BYTES).read_to_end(&mut head)?;
+    let first_line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    Ok(first_line.trim_ascii().ends_with(b" PRIVATE KEY-----"))
+}
