@@ -455,7 +455,8 @@ def test_second_ctrl_c_ends_a_program_whose_cluster_hangs(client, tmp_path):
             call = executor.submit(time.sleep, 600)
             while not call.running():
                 time.sleep(0.01)
-            executor.client.cancel_task = lambda task: (print("hangs", flush=True), time.sleep(600))
+            # Two threads may cancel at once, so the line is written in one piece.
+            executor.client.cancel_task = lambda task: (print("hangs\\n", end="", flush=True), time.sleep(600))
             raise KeyboardInterrupt
         """,
     )
