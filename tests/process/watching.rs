@@ -95,7 +95,7 @@ fn sigterm_to_grey_run_cancels_its_task() {
 }
 
 #[test]
-fn second_signal_ends_grey_run_while_its_cluster_hangs() {
+fn third_signal_ends_grey_run_while_its_cluster_hangs() {
     let home = Home::new();
     home_with_cluster(&home);
     let mut command = home.command(&["run", "--", "sleep", "600"]);
@@ -109,6 +109,8 @@ fn second_signal_ends_grey_run_while_its_cluster_hangs() {
     read_until("task t2");
     let (command, cluster) = (i32::try_from(child.id()).unwrap(), home.process_id());
     kill(cluster, "STOP");
+    kill(command, "INT");
+    read_until("interrupting t2");
     kill(command, "INT");
     read_until("cancelling t2");
     kill(command, "INT");
