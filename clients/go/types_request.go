@@ -102,6 +102,9 @@ type TaskRequest struct {
 	After []string `json:"after,omitempty"`
 	// `always` runs the task again on a worker of another owner once it has finished, and compares the results.
 	Verify string `json:"verify,omitempty"`
+	// Paths that the client has and the task lacks, at most 4 KiB. A task with `cache` fails if it looks for one of
+	// them, and does not create it.
+	AbsentFiles []string `json:"absent_files,omitempty"`
 	// Names of tasks of the same job that must finish first, with any result. The task gets the files of those that
 	// succeeded.
 	AfterAny []string `json:"after_any,omitempty"`
@@ -127,6 +130,8 @@ type TaskRequest struct {
 	// Members of the items, whose texts are JSON objects. Each becomes the variable `GREY_ITEM_NAME`, and replaces
 	// `{name}` in the command.
 	Columns []string `json:"columns,omitempty"`
+	// The value of `GREY_COMMIT`.
+	Commit string `json:"commit,omitempty"`
 	// Directories of any size for the working directory.
 	Directories []DirectoryRequest `json:"directories,omitempty"`
 	// Time for which an attempt goes on after its worker has lost contact with the cluster, in milliseconds. When left
@@ -152,8 +157,8 @@ type TaskRequest struct {
 	// Uploaded layers that `image` names by their digests and does not contain. Images share them.
 	ImageLayers []Content `json:"image_layers,omitempty"`
 	// The modification times of `inputs`, and then of the entries of each of `directories`. Each list is its length
-	// and its times in nanoseconds since 1970, all as 8 little-endian bytes. It has no effect with `cache`, `verify`
-	// or `reproducible`.
+	// and its times in nanoseconds since 1970, all as 8 little-endian bytes. It has no effect with `verify` or
+	// `reproducible`, nor with `cache` unless the task has `time_order`.
 	InputTimes *Content `json:"input_times,omitempty"`
 	// Further input files for each of the `count` items.
 	ItemInputs [][]Input `json:"item_inputs,omitempty"`
@@ -172,8 +177,13 @@ type TaskRequest struct {
 	ListChanges bool `json:"list_changes,omitempty"`
 	// Whether a task with an item goes without `GREY_INDEX`, so that the cache finds its result at any position.
 	NoIndex bool `json:"no_index,omitempty"`
+	// The client has data for standard input. With `streamed`, it sends the data over the task's channel. With
+	// `withheld`, the task fails if it reads. It excludes `stdin` and `channel`.
+	OfferedInput string `json:"offered_input,omitempty"`
 	// Patterns of files to keep if there are any.
 	OptionalOutputs []string `json:"optional_outputs,omitempty"`
+	// Whether the directories above the patterns of outputs are created before the task starts.
+	OutputDirectories bool `json:"output_directories,omitempty"`
 	// Exact paths of files, symlinks and directories in the working directory to keep, instead of patterns. Their
 	// parent directories are created before the task starts. A path that the task does not create is not an error.
 	OutputPaths []string `json:"output_paths,omitempty"`
@@ -185,6 +195,9 @@ type TaskRequest struct {
 	Preempt bool `json:"preempt,omitempty"`
 	// Whether other tasks may preempt it; true when left out. False needs a guarantee or an allowance of the tenant.
 	Preemptible *bool `json:"preemptible,omitempty"`
+	// Paths of inputs that only their owner may use, at most 4 KiB. A path that ends with `/` includes everything
+	// below it, and `/` alone stands for all inputs.
+	PrivateInputs []string `json:"private_inputs,omitempty"`
 	// Whether the worker removes your download cache before the task starts.
 	PurgeDownloadCache bool `json:"purge_download_cache,omitempty"`
 	// Whether each run gives the same exit code, standard output and files, so that the cluster may run it again to
@@ -196,6 +209,9 @@ type TaskRequest struct {
 	Resume bool `json:"resume,omitempty"`
 	// Environment variables that are stored encrypted, only until the job finishes. No record or proof has them.
 	SecretEnv map[string]string `json:"secret_env,omitempty"`
+	// The order of `input_times`, for a task with `cache`. If a run has used `make`, Snakemake or ninja, only tasks
+	// with the same order take its result.
+	TimeOrder *TimeOrderRequest `json:"time_order,omitempty"`
 	// The main process gets `warn_signal` this long before the timeout, in milliseconds; 60,000 if only that is given.
 	WarnBeforeMS *uint64 `json:"warn_before_ms,omitempty"`
 	// The signal before the timeout; `USR1` if only `warn_before_ms` is given.
@@ -296,4 +312,13 @@ type DirectoryRequest struct {
 	IndexDigest string `json:"index_digest"`
 	// The length of that blob.
 	IndexSizeBytes uint64 `json:"index_size_bytes"`
+}
+
+// TimeOrderRequest is the order of the modification times of a task's inputs.
+type TimeOrderRequest struct {
+	// A digest that is the same for all lists of times in this order.
+	Digest string `json:"digest"`
+	// Whether the inputs have a file of `make`, Snakemake or ninja. The order then counts for runs that were not
+	// watched.
+	HasBuildFile bool `json:"has_build_file"`
 }

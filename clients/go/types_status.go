@@ -624,6 +624,10 @@ type TaskResult struct {
 	NotCached string `json:"not_cached"`
 	// The facts in `message`, each with its kind. There is at least one if there is a message.
 	Notes []ResultNote `json:"notes"`
+	// Paths of outputs that only their owner may use, in the form of `private_inputs`.
+	PrivateOutputs []string `json:"private_outputs"`
+	// The bytes that the task has read of its streamed input. Absent if they are 0.
+	StdinReadBytes *uint64 `json:"stdin_read_bytes"`
 	// For a task with `cache`: whether it has used files of its worker beside those of the distribution. It is absent
 	// if the attempt was not watched.
 	UndeclaredReads *bool `json:"undeclared_reads"`

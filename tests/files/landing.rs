@@ -93,15 +93,13 @@ fn map_into_its_project_updates_its_results_and_names_every_collision() {
 }
 
 #[test]
-fn run_without_like_shell_asks_about_an_ignored_directory_and_names_an_outdated_target() {
+fn run_without_like_shell_asks_about_an_ignored_directory_and_gives_inputs_their_times() {
     let home = Home::new();
     home.runs("mkdir -p p/data; cd p; touch Makefile i data/a; echo data > .gitignore; grey init");
     home.runs("sed -i '2a like_shell = false' p/grey-project.toml");
     assert_has(&home.fails("cd p; grey run true"), &["grey init --send=data/"]);
-    let run = |words: &str| said(&home, &format!("cd p; grey run -q --in data {words}"));
-    assert_eq!(run("cp i o"), "");
-    home.writes("p/i", "new");
-    assert_has(&run("true"), &["`i` is newer than the earlier result `o`"]);
+    home.runs("touch -d 2020-01-01 p/i");
+    assert_eq!(home.runs("cd p; grey run -q --in data ls -t i Makefile"), "Makefile\ni\n");
 }
 
 #[test]
@@ -121,11 +119,11 @@ fn result_in_the_place_of_a_local_symlink_is_a_conflict() {
 }
 
 #[test]
-fn all_commands_that_submit_ask_and_warn_alike() {
+fn all_commands_that_submit_ask_alike() {
     let home = Home::new();
     home.runs("mkdir -p p/data p/sub; cd p; touch Makefile data/a sub/b; echo data > .gitignore; grey init");
     home.runs("sed -i '2a like_shell = false' p/grey-project.toml");
-    let script = "cat data/a; make -v >/dev/null; true";
+    let script = "cat data/a; true";
     home.writes("p/job.toml", format!("version = 2\n[[task]]\ncommand = ['sh', '-c', '{script}']"));
     for command in [
         format!("grey run -q sh -c '{script}'"),
@@ -135,7 +133,7 @@ fn all_commands_that_submit_ask_and_warn_alike() {
         "grey schedule create -q nightly --cron @daily job.toml".to_owned(),
     ] {
         assert_has(&home.fails(&format!("cd p; {command}")), &["--send=data/"]);
-        assert_has(&said(&home, &format!("export GREY_IGNORED=leave; cd p; {command}")), &["`make -B`"]);
+        home.runs(&format!("export GREY_IGNORED=leave; cd p; {command}"));
     }
 }
 

@@ -49,10 +49,10 @@ fn dry_run_lists_sizes_and_rules_without_a_cluster() {
 }
 
 #[test]
-fn project_without_files_names_the_rule_also_when_quiet() {
+fn project_without_files_names_the_rule() {
     let Some(home) = with_repository("echo '*' > .gitignore; mkdir below; touch below/a") else { return };
     assert_has(
-        &said(&home, "grey run -q --ignored leave --project p/below -- true"),
+        &said(&home, "grey run --ignored leave --project p/below -- true"),
         &["no file of p/below is sent", "`*` in "],
     );
 }
@@ -69,7 +69,7 @@ fn symlink_to_a_data_directory_brings_a_copy_unless_it_is_kept_and_then_is_not_c
     assert_eq!(home.runs("cat store/d"), "new\n");
 
     assert_eq!(both("grey run -q --keep-links --cache --project p -- cat data/d"), "old\nnew\n");
-    assert_has(&said(&home, &format!("GREY_KEEP_LINKS=1 grey run -q {damage}")), &["p/data stays a symlink"]);
+    assert_has(&said(&home, &format!("GREY_KEEP_LINKS=1 grey run {damage}")), &["p/data stays a symlink"]);
     assert_eq!(home.runs("cat store/d"), "damaged\n");
 }
 

@@ -103,18 +103,6 @@ fn file_that_is_hidden_by_another_one_in_grey_out_is_named() {
 }
 
 #[test]
-fn cached_make_gets_a_warning_unless_it_builds_everything() {
-    let home = Home::new();
-    home.writes("p/Makefile", "all:\n");
-    for (command, warns) in
-        [("make", true), ("sh -c 'cd . && make all'", true), ("make -sB", false), ("echo make", false)]
-    {
-        let text = said(&home, &format!("grey run -q --cache --project p -- {command} || true"));
-        assert_eq!(text.contains("`make -B` builds everything"), warns, "{command}: {text}");
-    }
-}
-
-#[test]
 fn killed_background_processes_get_a_warning_at_every_level_and_from_the_cache() {
     let (script, warning) = ("echo early; (sleep 600; echo late) &", "background processes were killed");
     as_each_user(|machine| {

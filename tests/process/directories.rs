@@ -38,7 +38,7 @@ fn project_is_the_working_directory_and_results_are_its_new_and_changed_files() 
     create(&home.path("p"), &[(".env", "secret"), (".git/HEAD", "")]);
     let script = "ls -A | xargs; stat -c %.9Y a.txt log src/same.py | uniq | wc -l
         gzip a.txt; mv b.txt c.txt; printf 2 >log; mkdir -p model/empty; echo >model/w; echo >$GREY_OUT/o; echo >~/.cache";
-    let ran = run(&home, &["--project", "p", "--results", "r", "--cache"], script);
+    let ran = run(&home, &["--project", "p", "--results", "r", "--reproducible"], script);
     assert_eq!(ran.text, ".gitignore a.txt b.txt log src\n1\n");
     assert_eq!(files_below(&home.path("r")), "a.txt.gz c.txt log model/w o ");
     assert!(home.path("r/model/empty").is_dir());

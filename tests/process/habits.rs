@@ -1,36 +1,10 @@
 //! Commands as people type them who know other tools, and what they read when one is wrong.
 
 use std::fs::File;
-use std::io::Write;
 use std::process::Stdio;
 
 use grey_testkit::RunsGrey;
 use grey_testkit::{Home, Ran, finish, wait_until};
-
-/// Runs a command with a text at standard input.
-fn with_input(home: &Home, arguments: &[&str], text: &str) -> Ran {
-    let mut command = home.command(arguments);
-    let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = child.unwrap();
-    child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
-    finish(child)
-}
-
-#[test]
-fn filter_without_standard_input_gets_advice() {
-    let home = Home::new();
-    let counted = with_input(&home, &["run", "-q", "wc", "-l"], "a\nb\n");
-    assert_eq!((counted.status, counted.text.trim()), (0, "0"));
-    assert!(counted.errors.contains("`wc` had no standard input; `grey run --stdin -"), "{}", counted.errors);
-    let counted = with_input(&home, &["run", "--stdin", "-", "wc", "-l"], "a\nb\n");
-    assert_eq!((counted.status, counted.text.trim()), (0, "2"));
-    for (arguments, text) in
-        [(&["run", "--stdin", "-", "wc"][..], "a"), (&["run", "wc"], ""), (&["run", "true"], "a")]
-    {
-        let ran = with_input(&home, arguments, text);
-        assert!(!ran.errors.contains("standard input"), "{arguments:?}: {}", ran.errors);
-    }
-}
 
 #[test]
 fn variable_without_value_has_that_of_the_shell() {

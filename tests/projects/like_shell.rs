@@ -29,7 +29,7 @@ fn removal_spares_edited_files_and_those_of_a_failed_run() {
 }
 
 #[test]
-fn times_keep_their_order_unless_the_result_must_be_repeatable() {
+fn times_keep_their_order_unless_the_result_is_compared() {
     let user = Author::new();
     let top = user.home.path("app").display().to_string();
     user.exits(
@@ -37,7 +37,7 @@ fn times_keep_their_order_unless_the_result_must_be_repeatable() {
         "grey init; touch -d 2020-01-01 sub/b; touch -d 2021-01-01 sub/c; touch -d 2022-01-01 sub/a",
     );
     user.prints("grey run ls -t sub", "a\nc\nb\n");
-    user.prints("grey run --cache=always ls -t sub; grey run --reproducible ls -t sub", "a\nb\nc\na\nb\nc\n");
+    user.prints("grey run --cache=always ls -t sub; grey run --reproducible ls -t sub", "a\nc\nb\na\nb\nc\n");
     // A source that is edited during the run is newer than all that was made from its old version.
     user.prints(
         &format!("grey run sh -c 'echo 1 > {top}/sub/b; sleep 0.1; echo 1 > sub/d'; ls -t sub"),
@@ -46,10 +46,12 @@ fn times_keep_their_order_unless_the_result_must_be_repeatable() {
 }
 
 #[test]
-fn paths_of_the_task_lead_into_the_project_or_are_named() {
+fn symlink_to_a_path_of_the_task_leads_into_the_project() {
     let user = Author::new();
-    let script = "mkdir run; echo 1 > run/model; ln -s $PWD/run sub/latest; pwd > where";
-    user.says(0, &format!("grey init; grey run -q sh -c '{script}'"), "stand in `where`");
+    let script = "mkdir run; echo 1 > run/model; ln -s $PWD/run sub/latest";
+    user.exits(0, &format!("grey init; grey run -q sh -c '{script}'"));
+    // Only a project has a stable path.
+    user.says(0, "grey run -q --no-defaults --out where --results . sh -c 'pwd > where'", "stand in `where`");
     user.prints("readlink sub/latest; cat sub/latest/model", "../run\n1\n");
 }
 

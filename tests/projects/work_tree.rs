@@ -55,3 +55,48 @@ fn git_in_a_task_finds_no_repository_around_the_worker() {
     user.exits(0, "git init -q ..");
     user.says(128, "grey run --no-defaults git rev-parse --show-toplevel", "not a git repository");
 }
+
+#[test]
+fn command_gets_its_commit_and_declared_work_does_not() {
+    let user = Author::new();
+    user.write("a", "");
+    let commit = user.exits(
+        0,
+        "git init -q; git add a; git -c user.name=a -c user.email=a@b commit -qm a; git rev-parse HEAD",
+    );
+    user.prints("grey run printenv GREY_COMMIT", &commit.text);
+    user.prints("grey run --cache sh -c 'echo ${GREY_COMMIT-none}'", "none\n");
+}
+
+#[test]
+fn cached_task_without_the_project_fails_if_it_looks_for_one_of_its_files() {
+    let user = Author::new();
+    user.write("count.sh", "cat data/*.csv 2>&- | wc -l; [ -e result ] || echo > result\n");
+    user.write("result", "");
+    user.prints("git init -q; grey run --cache --in count.sh sh count.sh", "0\n");
+    user.exits(0, "mkdir data; echo 1 > data/a.csv");
+    user.says(
+        125,
+        "grey run --cache=refresh --in count.sh sh count.sh",
+        "looked for `data`, which your project has",
+    );
+    user.prints("grey run --cache --in count.sh --in data sh count.sh", "1\n");
+    user.prints("grey run --cache --no-defaults --in count.sh sh count.sh", "0\n");
+}
+
+#[test]
+fn directories_above_declared_outputs_exist_unless_the_task_makes_them() {
+    let user = Author::new();
+    user.write(
+        "job.toml",
+        "version = 2\n[[task]]\neach = { grid = { k = [1] } }\ncommand = ['touch', 'fit/{k}/m']\noutputs = ['fit/{k}/*']\n",
+    );
+    user.exits(0, "grey submit job.toml --wait");
+    user.exits(0, "grey run --out made/a sh -ec 'mkdir made; touch made/a'");
+    // The project ignores `data`, so declared work does not get it.
+    user.write("make.sh", "mkdir -p other; echo 1 > data/train.csv\n");
+    user.prints(
+        "git init -q; echo data > .gitignore; mkdir data; grey run --cache --out data/train.csv sh make.sh; cat data/*",
+        "1\n",
+    );
+}

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 # The members of `types.TaskRequest`. Calls import this package, and `types` would delay their start.
 TASK_MEMBERS: dict[str, type] = {
+    "absent_files": list,
     "after": list,
     "after_any": list,
     "allow_empty": bool,
@@ -17,6 +18,7 @@ TASK_MEMBERS: dict[str, type] = {
     "channel": bool,
     "columns": list,
     "command": list,
+    "commit": str,
     "constraints": dict,
     "count": int,
     "cpu_millicores": int,
@@ -51,8 +53,10 @@ TASK_MEMBERS: dict[str, type] = {
     "name": str,
     "network": str,
     "no_index": bool,
+    "offered_input": str,
     "open_files": int,
     "optional_outputs": list,
+    "output_directories": bool,
     "output_limit_bytes": int,
     "output_paths": list,
     "outputs": list,
@@ -61,6 +65,7 @@ TASK_MEMBERS: dict[str, type] = {
     "preempt": bool,
     "preemptible": bool,
     "priority": int,
+    "private_inputs": list,
     "processes": int,
     "purge_download_cache": bool,
     "reproducible": bool,
@@ -72,6 +77,7 @@ TASK_MEMBERS: dict[str, type] = {
     "secrets": list,
     "stdin": dict,
     "stop_grace_ms": int,
+    "time_order": dict,
     "timeout_ms": int,
     "trees": list,
     "verify": str,

@@ -71,6 +71,10 @@ NodeRoleName: TypeAlias = str
 NoteKind: TypeAlias = str
 
 
+# The way in which a task gets the standard input of its client.
+OfferedInput: TypeAlias = str
+
+
 # Treatment of a scheduled run that is due while the previous one has not finished: `skip` it, `replace` the
 # previous one, or `allow` both.
 OverlapRule: TypeAlias = str
@@ -2628,6 +2632,9 @@ class TaskReads(_TaskReads, total=False):
 class TaskRequest(TypedDict, total=False):
     """A task to run. Omitted fields get the tenant's defaults."""
 
+    # Paths that the client has and the task lacks, at most 4 KiB. A task with `cache` fails if it looks for one of
+    # them, and does not create it.
+    absent_files: list[str]
     # Names of tasks of the same job that must succeed first.
     after: list[str]
     # Names of tasks of the same job that must finish first, with any result. The task gets the files of those that
@@ -2654,6 +2661,8 @@ class TaskRequest(TypedDict, total=False):
     columns: list[str]
     # Program and arguments. The program `@grey` is the binary of the worker.
     command: list[str]
+    # The value of `GREY_COMMIT`.
+    commit: str | None
     constraints: ConstraintsRequest | None
     # Number of identical tasks; 1 when left out.
     count: int | None
@@ -2723,10 +2732,13 @@ class TaskRequest(TypedDict, total=False):
     network: NetworkName | None
     # Whether a task with an item goes without `GREY_INDEX`, so that the cache finds its result at any position.
     no_index: bool
+    offered_input: OfferedInput | None
     # The most open files of each process. It requires the isolation level `limits`.
     open_files: int | None
     # Patterns of files to keep if there are any.
     optional_outputs: list[str]
+    # Whether the directories above the patterns of outputs are created before the task starts.
+    output_directories: bool
     # The most that an attempt may write, in bytes.
     output_limit_bytes: int | None
     # Exact paths of files, symlinks and directories in the working directory to keep, instead of patterns. Their
@@ -2744,6 +2756,9 @@ class TaskRequest(TypedDict, total=False):
     preemptible: bool | None
     # 0–255, higher first.
     priority: int | None
+    # Paths of inputs that only their owner may use, at most 4 KiB. A path that ends with `/` includes everything
+    # below it, and `/` alone stands for all inputs.
+    private_inputs: list[str]
     # The most processes and threads of an attempt at the same time. It requires the isolation level `limits`.
     processes: int | None
     # Whether the worker removes your download cache before the task starts.
@@ -2766,6 +2781,7 @@ class TaskRequest(TypedDict, total=False):
     # Time between `SIGTERM` and `SIGKILL` when an attempt is stopped, in milliseconds; 2,000 when left out, at most
     # 600,000.
     stop_grace_ms: int | None
+    time_order: TimeOrderRequest | None
     # Maximum run time of an attempt in milliseconds.
     timeout_ms: int | None
     # Uploaded archives whose files the task sees. They require the isolation level `full`.
@@ -2866,6 +2882,10 @@ class TaskResult(_TaskResult, total=False):
     not_cached: str | None
     # The facts in `message`, each with its kind. There is at least one if there is a message.
     notes: list[ResultNote]
+    # Paths of outputs that only their owner may use, in the form of `private_inputs`.
+    private_outputs: list[str]
+    # The bytes that the task has read of its streamed input. Absent if they are 0.
+    stdin_read_bytes: int | None
     # For a task with `cache`: whether it has used files of its worker beside those of the distribution. It is absent
     # if the attempt was not watched.
     undeclared_reads: bool | None
@@ -3168,6 +3188,16 @@ class TenantWhatIf(TypedDict):
     now: Outlook
     # With the changes.
     then: Outlook
+
+
+class TimeOrderRequest(TypedDict):
+    """The order of the modification times of a task's inputs."""
+
+    # A digest that is the same for all lists of times in this order.
+    digest: str
+    # Whether the inputs have a file of `make`, Snakemake or ninja. The order then counts for runs that were not
+    # watched.
+    has_build_file: bool
 
 
 class _TimelineSpan(TypedDict):

@@ -232,6 +232,8 @@ mod tests {
             undeclared_reads: None,
             not_cached: None,
             has_changes: None,
+            private_outputs: Vec::new(),
+            stdin_read_bytes: None,
             entered: None,
             architecture: None,
             task: id.to_owned(),

@@ -27,6 +27,7 @@ variables! {
         ITEM: "the item, with `each`. With `csv` or `grid`, each column also has a `GREY_ITEM_NAME`, in \
             capitals, with `_` for anything but letters and digits.",
         DUE: "the due time, in a run of a schedule: `2026-12-21T03:00:00.000Z`",
+        COMMIT: "the commit of `HEAD`, for a command whose files come from a Git work tree",
         INPUTS: "the directory with the inputs, with `workdir`",
         PROJECT: "the directory with the inputs, with `environment`",
         ENVIRONMENT: "the directory with the packages, with `environment`",

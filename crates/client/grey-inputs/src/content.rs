@@ -8,9 +8,10 @@ use std::io::{Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use grey_api::{BlobRequest, DirectoryRequest, InputRequest, TaskRequest};
-use grey_directory::{Blob, Index, LARGE_FILE_BYTES, Summary};
+use grey_api::{BlobRequest, DirectoryRequest, InputRequest, TaskRequest, TimeOrderRequest};
+use grey_directory::{Blob, Index, LARGE_FILE_BYTES, Summary, encode_times, is_build_file};
 use grey_document::Location;
+use grey_files::portable;
 use grey_files::{Found, Purpose, Remark, Unsent, Walk};
 use grey_io::pattern::Hidden;
 use grey_proof::provenance::ListedEntry;
@@ -28,8 +29,9 @@ use crate::mentions::{self, is_source};
 use crate::objects::Objects;
 use crate::part::ProjectPart;
 use crate::platform::{is_executable, is_pipe, private};
+use crate::privacy::Privacy;
 use crate::reading::{changed, check_size, digest_of, unreadable};
-use crate::times::{Times, modified_ns};
+use crate::times::{Times, modified_ns, order_of};
 use crate::used::SentDirectory;
 
 /// Maximum number of files that a command passes to a task.
@@ -58,6 +60,7 @@ pub struct Inputs {
     /// The images that were named, with the digests that they have now.
     pinned: Vec<(ImageName, Digest)>,
     times: Times,
+    privacy: Privacy,
 }
 
 /// A local directory as tasks get it.
@@ -66,6 +69,8 @@ struct Directory {
     request: DirectoryRequest,
     leads_outside: bool,
     times: Rc<[i64]>,
+    privacy: Rc<Privacy>,
+    has_build_file: bool,
 }
 
 /// The content of an image.
@@ -210,6 +215,16 @@ impl Inputs {
         self.local.remarks.take()
     }
 
+    /// The remark about a symlink that no task can get, if there is one.
+    pub fn lost_link(&self) -> Option<Remark> {
+        self.local
+            .remarks
+            .borrow()
+            .iter()
+            .find(|remark| matches!(remark, Remark::LinkLeftOut { .. }))
+            .cloned()
+    }
+
     /// The parts of a project that stay on this machine.
     pub fn stays_behind(&self, project: &Path) -> Vec<Unsent> {
         self.local.unsent.borrow().get(project).cloned().unwrap_or_default()
@@ -222,13 +237,32 @@ impl Inputs {
 
     /// Adds the modification times of the inputs of a task that has all of them, unless they are too many.
     pub fn add_times(&mut self, task: &TaskRequest) -> Option<BlobRequest> {
-        let times = self.times.encode(task);
+        let times = encode_times(self.times.lists(task).iter().map(Vec::as_slice));
         if times.len() as u64 > grey_request::limits::FILE_LIST_BYTES {
             return None;
         }
         let list = self.add_bytes(times);
         self.local.time_lists.borrow_mut().insert(list.digest.clone());
         Some(list)
+    }
+
+    /// The order of these times.
+    pub fn time_order(&self, task: &TaskRequest) -> TimeOrderRequest {
+        let has_listed = self.times.files.keys().any(|path| is_build_file(path.as_bytes()));
+        TimeOrderRequest {
+            digest: order_of(self.times.lists(task)).to_string(),
+            has_build_file: self.times.has_build_file || has_listed,
+        }
+    }
+
+    /// The private ones among the inputs that were added or absorbed since the last call of
+    /// [`Inputs::forget_private`], which are those of this task.
+    pub fn private_inputs(&self, task: &TaskRequest) -> Vec<String> {
+        self.privacy.clone().list(task)
+    }
+
+    pub fn forget_private(&mut self) {
+        self.privacy = Privacy::default();
     }
 
     /// Whether the content with this digest is a list of times, and so no file of the user.
@@ -284,8 +318,15 @@ impl Inputs {
         files
     }
 
+    /// The source files that the words of a task's command name, each with its word.
+    pub fn scripts_of(&self, task: &TaskRequest) -> Vec<(String, PathBuf)> {
+        let is_separator = |letter: char| letter.is_whitespace() || "\"';|&()<>=".contains(letter);
+        let words = task.command.iter().flat_map(|part| part.split(is_separator));
+        words.filter_map(|word| Some((word.to_owned(), self.script_at(task, word)?))).collect()
+    }
+
     /// The local source file that a word of a task's command names, if there is one.
-    pub fn script_at(&self, task: &TaskRequest, word: &str) -> Option<PathBuf> {
+    fn script_at(&self, task: &TaskRequest, word: &str) -> Option<PathBuf> {
         let place = Path::new(task.workdir.as_deref().unwrap_or_default()).join(word);
         let place =
             PathBuf::from_iter(place.components().filter(|part| *part != std::path::Component::CurDir));
@@ -443,20 +484,29 @@ impl Inputs {
                     };
                     self.sources.insert(blob.digest.to_string(), (source, blob.size_bytes));
                 };
-                let Scanned { merkle, index, leads_outside, times } = match self.is_without_content {
-                    true => self.local.preview_directory(&sent, place).map(|()| Scanned::default())?,
-                    false => scan(&sent, place, &self.local, &mut keep)?,
-                };
+                let Scanned { merkle, index, leads_outside, times, privacy, has_build_file } =
+                    match self.is_without_content {
+                        true => self.local.preview_directory(&sent, place).map(|()| Scanned::default())?,
+                        false => scan(&sent, place, &self.local, &mut keep)?,
+                    };
                 let Summary { digest, files, size_bytes } = merkle.finish();
                 let BlobRequest { digest: index_digest, size_bytes: index_size_bytes } =
                     self.add_bytes(index.encode());
                 let (path, digest) = (String::new(), digest.to_string());
                 let request =
                     DirectoryRequest { path, digest, files, size_bytes, index_digest, index_size_bytes };
-                Directory { request, leads_outside, times: times.into() }
+                Directory {
+                    request,
+                    leads_outside,
+                    times: times.into(),
+                    privacy: privacy.into(),
+                    has_build_file,
+                }
             }
         };
         self.scanned.borrow_mut().insert(sent, directory.clone());
+        self.privacy.add_below(text_of(place)?, &directory.privacy);
+        self.times.has_build_file |= directory.has_build_file;
         self.times.directories.insert(text_of(place)?.to_owned(), directory.times);
         self.directories.push(DirectoryRequest { path: text_of(place)?.to_owned(), ..directory.request });
         Ok(())
@@ -561,12 +611,16 @@ impl Inputs {
     pub fn absorb(&mut self, other: &mut Inputs) {
         // `append` would build the whole map again for each task.
         self.sources.extend(std::mem::take(&mut other.sources));
+        self.privacy.add_below("", &other.privacy);
     }
 
     /// Adds a file, a directory or objects at a place in the working directory.
     pub fn add(&mut self, path: &Path, place: &Path) -> Result<(), Error> {
         if let Some(location) = Location::of(path)? {
             return self.add_objects(&location, place);
+        }
+        if let Some(facts) = path.metadata().ok().filter(|facts| facts.is_dir() && place != Path::new("")) {
+            self.privacy.note(&portable(place), &facts);
         }
         // Every version takes a list of files, and proofs of earlier runs name the same files.
         if path.is_dir() && listed_files(path, MAX_FILES.saturating_sub(self.files.len())).is_none() {
@@ -590,6 +644,9 @@ impl Inputs {
             entries.sort_by_key(std::fs::DirEntry::file_name);
             self.local.note_named(Some(path), place, PathContent::Directory);
             self.local.used.borrow_mut().listed.insert(path.to_owned());
+            if path != top {
+                self.privacy.note(&portable(place), &facts);
+            }
             if entries.is_empty() {
                 let mark = place.join(DIRECTORY_MARK);
                 return self.add_file(&mark, None, |inputs| Ok(inputs.add_bytes(Vec::new())));
@@ -632,6 +689,9 @@ impl Inputs {
         let BlobRequest { digest, size_bytes } = content(self)?;
         let file = InputRequest { path: path.to_owned(), digest, size_bytes, executable };
         self.note_file(local, &file);
+        if let Some(facts) = facts {
+            self.privacy.note(path.as_bytes(), facts);
+        }
         self.times.files.insert(file.path.clone(), modified_ns(facts));
         self.files.push(file);
         Ok(())
@@ -667,6 +727,7 @@ impl Inputs {
         let executable = is_executable(&facts);
         let file = InputRequest { path: place.to_owned(), digest, size_bytes, executable };
         self.note_file(Some(path), &file);
+        self.privacy.note(place.as_bytes(), &facts);
         Ok(file)
     }
 

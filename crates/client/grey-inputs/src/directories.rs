@@ -4,7 +4,9 @@ use std::fs::{File, Metadata};
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use grey_directory::{Blob, Cutter, Entry, Index, Kind, LARGE_FILE_BYTES, Merkle, Pack, Summary};
+use grey_directory::{
+    Blob, Cutter, Entry, Index, Kind, LARGE_FILE_BYTES, Merkle, Pack, Summary, is_build_file,
+};
 use grey_files::{Found, Purpose, Stamp, local_path, read_stamped};
 use grey_proof::{Digest, DigestBuilder};
 
@@ -12,6 +14,7 @@ use crate::digest_cache::{DigestCache, new_key};
 use crate::error::Error;
 use crate::local::{Local, PathContent};
 use crate::platform::is_executable;
+use crate::privacy::Privacy;
 use crate::reading::{changed, check_size, digest_of, unreadable};
 use crate::times::modified_ns;
 use crate::used::{SentDirectory, UsedEntry};
@@ -203,16 +206,14 @@ struct Scan<'a> {
     stamps: Vec<Stamp>,
     used: Vec<(Vec<u8>, UsedEntry)>,
     times: Vec<i64>,
+    privacy: Privacy,
+    has_build_file: bool,
 }
 
 impl Scan<'_> {
     fn add(&mut self, grey_files::Entry { local, path, found, .. }: grey_files::Entry) -> Result<(), Error> {
         self.key.field(&path);
-        self.times.push(match &found {
-            Found::Directory => modified_ns(local.metadata().ok().as_ref()),
-            Found::Link(_) => modified_ns(local.symlink_metadata().ok().as_ref()),
-            Found::File(facts) => modified_ns(Some(facts)),
-        });
+        self.note_facts(&local, &path, &found);
         let (planned, content_bytes) = match found {
             Found::Directory => {
                 self.key.field(b"directory");
@@ -246,6 +247,25 @@ impl Scan<'_> {
         let is_last = self.cutter.ends_after(&path, content_bytes);
         self.plan.0.push((path, local, planned));
         if is_last { self.end_pack() } else { Ok(()) }
+    }
+
+    /// Notes the things about an entry that no digest covers.
+    fn note_facts(&mut self, local: &Path, path: &[u8], found: &Found) {
+        match found {
+            Found::Directory => {
+                let facts = local.metadata().ok();
+                self.times.push(modified_ns(facts.as_ref()));
+                if let Some(facts) = &facts {
+                    self.privacy.note(path, facts);
+                }
+            }
+            Found::Link(_) => self.times.push(modified_ns(local.symlink_metadata().ok().as_ref())),
+            Found::File(facts) => {
+                self.times.push(modified_ns(Some(facts)));
+                self.privacy.note(path, facts);
+                self.has_build_file |= is_build_file(path);
+            }
+        }
     }
 
     fn end_pack(&mut self) -> Result<(), Error> {
@@ -286,6 +306,8 @@ pub(crate) struct Scanned {
     pub(crate) leads_outside: bool,
     /// The modification time of each entry.
     pub(crate) times: Vec<i64>,
+    pub(crate) privacy: Privacy,
+    pub(crate) has_build_file: bool,
 }
 
 pub(crate) fn scan(
@@ -309,6 +331,8 @@ pub(crate) fn scan(
         stamps,
         used,
         times: Vec::new(),
+        privacy: Privacy::default(),
+        has_build_file: false,
     };
     let report = local.walk(sent, |entry| scan.add(entry))?;
     scan.end_pack()?;
@@ -318,6 +342,8 @@ pub(crate) fn scan(
         index: scan.index,
         leads_outside: local.note_report(&sent.top, report),
         times: scan.times,
+        privacy: scan.privacy.fitted(),
+        has_build_file: scan.has_build_file,
     })
 }
 

@@ -17,6 +17,11 @@ mod unix {
         facts.permissions().mode() & 0o100 != 0
     }
 
+    /// Whether only its owner may use a file or directory.
+    pub fn is_private(facts: &Metadata) -> bool {
+        grey_directory::is_private_mode(facts.permissions().mode())
+    }
+
     /// The device and the inode of a file that has several names.
     pub fn hard_link_key(facts: &Metadata) -> Option<(u64, u64)> {
         (facts.nlink() > 1).then(|| (facts.dev(), facts.ino()))
@@ -56,6 +61,11 @@ mod windows {
 
     /// No file has an executable bit. Name the interpreter in a task's command.
     pub fn is_executable(_facts: &Metadata) -> bool {
+        false
+    }
+
+    /// Access lists do not travel.
+    pub fn is_private(_facts: &Metadata) -> bool {
         false
     }
 

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use grey_api::TaskRequest;
 use grey_directory::encode_times;
+use grey_proof::Digest;
 
 fn in_ns(time: SystemTime) -> i64 {
     let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -23,10 +24,12 @@ pub(crate) fn modified_ns(facts: Option<&Metadata>) -> i64 {
 pub(crate) struct Times {
     pub(crate) files: BTreeMap<String, i64>,
     pub(crate) directories: BTreeMap<String, Rc<[i64]>>,
+    /// Whether one of the directories has a file of `make`, Snakemake or ninja.
+    pub(crate) has_build_file: bool,
 }
 
 impl Times {
-    pub(crate) fn encode(&self, task: &TaskRequest) -> Vec<u8> {
+    pub(crate) fn lists(&self, task: &TaskRequest) -> Vec<Vec<i64>> {
         let files = task.inputs.iter().map(|file| self.files.get(&file.path).copied().unwrap_or(i64::MAX));
         let mut lists = vec![Vec::from_iter(files)];
         lists.extend(
@@ -40,6 +43,16 @@ impl Times {
         let newest_ns =
             lists.iter().flatten().copied().filter(|time_ns| *time_ns <= now_ns).max().unwrap_or(0);
         lists.iter_mut().flatten().for_each(|time_ns| *time_ns = (*time_ns).min(newest_ns + 1_000));
-        encode_times(lists.iter().map(Vec::as_slice))
+        lists
     }
+}
+
+/// A digest that is the same for all lists whose times have the same order.
+pub(crate) fn order_of(mut lists: Vec<Vec<i64>>) -> Digest {
+    let mut sorted = lists.concat();
+    sorted.sort_unstable();
+    for time_ns in lists.iter_mut().flatten() {
+        *time_ns = sorted.partition_point(|other| other < time_ns) as i64;
+    }
+    Digest::of(&encode_times(lists.iter().map(Vec::as_slice)))
 }

@@ -65,7 +65,7 @@ impl Circumstances {
             (
                 self.has(Flag::Channel),
                 Gap::Channel,
-                "had a channel, over which the tenant could send any data",
+                "had a channel or streamed input, by which the tenant could send any data",
             ),
             (
                 self.has(Flag::UndeclaredReads),

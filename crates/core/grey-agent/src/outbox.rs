@@ -112,7 +112,8 @@ pub(crate) fn hashed_bytes(tenant: &str, result: &AttemptResult) -> usize {
     let lists = result.added.lists().map(content).sum::<usize>() + not_cached.map_or(0, String::len);
     let user = result.added.run_as.as_ref().map_or(0, |user| user.name.len());
     let notes: usize = result.added.notes.iter().flatten().map(|note| note.text.len()).sum();
-    STATEMENT_BYTES + tenant.len() + user + outputs + lists + result.message.len() + notes
+    let private = limits::path_list_bytes(result.added.private_outputs.as_deref().unwrap_or_default());
+    STATEMENT_BYTES + tenant.len() + user + outputs + lists + result.message.len() + notes + private
 }
 
 impl Outbox {

@@ -36,7 +36,10 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         Rejection::UnknownNode(_) => Problem::new(ErrorCode::NotFound, detail),
         Rejection::UnknownToken(_) => Problem::new(ErrorCode::NotFound, detail),
         Rejection::NotAdmitted(_) => Problem::new(ErrorCode::Conflict, detail),
-        Rejection::FeatureLevel { .. } | Rejection::NotUnderstood { .. } => {
+        Rejection::FeatureLevel { .. } => Problem::new(ErrorCode::Conflict, detail)
+            .reason(Reason::FeatureLevel)
+            .hint("`grey node list` shows the version of each server"),
+        Rejection::NotUnderstood { .. } => {
             Problem::new(ErrorCode::Conflict, detail)
                 .hint("`grey node list` shows the version of each server")
         }

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::mem::take;
+use std::sync::Arc;
 
 use grey_api::{ConstraintsRequest, DirectoryRequest, InputRequest, Problem, TaskRequest};
 use grey_core::{
     Architecture, BlobReference, Constraints, DirectoryReference, DownloadCache, ExecutorKind,
-    InputDirectory, InputFile, Placeholders, ReadCheck, Resources, Retries, SandboxLevel, TaskDefaults,
-    TaskLimits, TaskNetwork, TaskOptions, TaskSecrets, TaskSpec, Tier, TimeoutWarning, amount, limits,
+    InputDirectory, InputFile, OfferedInput, Placeholders, ReadCheck, Resources, Retries, SandboxLevel,
+    TaskDefaults, TaskLimits, TaskNetwork, TaskOptions, TaskSecrets, TaskSpec, Tier, TimeOrder,
+    TimeoutWarning, amount, limits,
 };
 use grey_proof::Digest;
 
@@ -152,6 +154,17 @@ fn secret_env(request: &TaskRequest) -> Result<Option<Digest>, Problem> {
     Ok((size_bytes > 0).then_some(Digest([0; 32])))
 }
 
+/// Turns the field `commit` into a variable, so that the proof covers it.
+fn add_commit(request: &mut TaskRequest) -> Result<(), Problem> {
+    if request.env.contains_key(grey_variables::COMMIT) {
+        return Err(refuse("env", "`env` sets a GREY_ variable, which Grey sets itself".to_owned()));
+    }
+    if let Some(commit) = request.commit.take() {
+        request.env.insert(grey_variables::COMMIT.to_owned(), commit);
+    }
+    Ok(())
+}
+
 fn warning(request: &TaskRequest) -> Result<Option<TimeoutWarning>, Problem> {
     let signal =
         named("warn_signal", request.warn_signal.clone(), &TimeoutWarning::SIGNALS, |(name, _)| name)?;
@@ -210,7 +223,17 @@ pub fn must_be_repeatable(request: &TaskRequest) -> bool {
 /// The options with which a task sees and leaves its files as a command in a shell does.
 fn shell_options(request: &TaskRequest) -> Result<TaskOptions, Problem> {
     let is_free = !must_be_repeatable(request);
-    let times = request.input_times.as_ref().filter(|_| is_free);
+    let is_compared = request.verify.is_some() || request.reproducible;
+    let mut time_order = None;
+    if let Some(order) = &request.time_order
+        && !is_free
+        && !is_compared
+    {
+        let digest = value("time_order", &order.digest)?;
+        time_order = Some(Box::new(TimeOrder { digest, may_matter: order.has_build_file }));
+    }
+    let times = if is_free || time_order.is_some() { request.input_times.as_ref() } else { None };
+    let paths = |list: &[String]| (!list.is_empty()).then(|| Arc::from(list));
     let purges = request.purge_download_cache;
     let is_best_effort =
         request.best_effort_outputs && request.outputs.is_empty() && !request.optional_outputs.is_empty();
@@ -221,6 +244,14 @@ fn shell_options(request: &TaskRequest) -> Result<TaskOptions, Problem> {
             .map(Box::new),
         download_cache: (purges || (request.download_cache && is_free))
             .then(|| Box::new(DownloadCache { owner: None, purges })),
+        time_order,
+        private_inputs: paths(&request.private_inputs),
+        absent_files: paths(&request.absent_files),
+        output_directories: request.output_directories.then_some(()),
+        offered_input: request.offered_input.map(|offered| match offered {
+            grey_api::OfferedInput::Streamed => OfferedInput::Streamed,
+            grey_api::OfferedInput::Withheld => OfferedInput::Withheld,
+        }),
         list_changes: request.list_changes.then_some(()),
         best_effort_outputs: is_best_effort.then_some(()),
         ..TaskOptions::default()
@@ -250,6 +281,7 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
         Some(other) => return Err(unknown("executor", other, "an executor; use `process` or `noop`")),
     };
     let (secret_env, warning) = (secret_env(&request)?, warning(&request)?);
+    add_commit(&mut request)?;
     let own_binary = request.command.first().filter(|program| *program == TaskRequest::OWN_BINARY).map(drop);
     let (devices, card_part) = devices(&request)?;
     let cpu_millicores = request.cpu_millicores.unwrap_or(defaults.resources.cpu_millicores);

@@ -16,6 +16,7 @@ mod openapi;
 mod problem;
 pub mod result_table;
 mod rights;
+pub mod streamed_input;
 #[cfg(unix)]
 #[path = "system/unix.rs"]
 mod system;
@@ -91,9 +92,9 @@ pub use types::jobs::verification::{
 };
 pub use types::jobs::{
     BlobRequest, CancelResponse, ConstraintsRequest, ContentStatus, EventMessage, FileStatus, InputRequest,
-    JobCounts, JobCreated, JobList, JobRequest, JobStatus, OutputsRequest, RetriesRequest, StreamEnd,
-    StreamName, StreamedJob, TaskExplanation, TaskList, TaskRequest, TaskResult, TaskStatus, TimeoutChanged,
-    TimeoutRequest,
+    JobCounts, JobCreated, JobList, JobRequest, JobStatus, OfferedInput, OutputsRequest, RetriesRequest,
+    StreamEnd, StreamName, StreamedJob, TaskExplanation, TaskList, TaskRequest, TaskResult, TaskStatus,
+    TimeOrderRequest, TimeoutChanged, TimeoutRequest,
 };
 pub use types::login::{
     LoginProvider, LoginProviders, LoginRequest, RootLoginRequest, UserMapping, UserMappingList,

@@ -116,6 +116,8 @@ pub enum Reason {
     UnknownParameter,
     /// The body has a member that the server does not know. `field` ends with its name.
     UnknownField,
+    /// The request needs a higher feature level than the cluster has.
+    FeatureLevel,
     /// A reason of a later version. No server sends this word.
     #[serde(other)]
     Unknown,

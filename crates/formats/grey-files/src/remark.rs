@@ -48,14 +48,6 @@ pub enum Remark {
 }
 
 impl Remark {
-    /// Whether the task may succeed without files that it needs.
-    pub fn is_warning(&self) -> bool {
-        !matches!(
-            self,
-            Remark::LinkFollowed { .. } | Remark::IgnoredItself { .. } | Remark::ResultsLeftOut { .. }
-        )
-    }
-
     /// Whether the task can reach files through it that no digest covers.
     pub fn leads_outside(&self) -> bool {
         matches!(self, Remark::LinkKept { .. } | Remark::LinkDangling { .. })
@@ -86,7 +78,7 @@ impl fmt::Display for Remark {
                 target.display()
             ),
             Remark::LinkLeftOut { link, reason } => {
-                write!(to, "the symlink {} is left out: {reason}", link.display())
+                write!(to, "the symlink {} cannot be sent: {reason}", link.display())
             }
             Remark::TargetLeftOut { link, target, reason } => write!(
                 to,

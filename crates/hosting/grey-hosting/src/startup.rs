@@ -104,7 +104,8 @@ async fn start_loops_once_served(node: Weak<Node>, mut membership: watch::Receiv
 /// The loops hold the node weakly, and end with it.
 fn start_loops(node: &Arc<Node>) {
     let weak = || Arc::downgrade(node);
-    let (control, cluster) = (&node.live.control, node.keys.signing.cluster);
+    let control = &node.live.control;
+    let cluster = node.keys.signing.cluster;
     spawn_task("audit", record_refusals(Arc::downgrade(&node.monitoring.refusals), control.clone()));
     spawn_task("secrets", node.keys.keyring.clone().follow(control.clone(), cluster, node.live.role.clone()));
     spawn_task("date", confirm_time(weak()));

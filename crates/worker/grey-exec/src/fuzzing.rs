@@ -45,6 +45,9 @@ pub fn matches(pattern: &str, path: &[u8], mut budget: u64) -> Option<bool> {
 /// Encoded plans and reports.
 pub fn examples() -> Vec<Vec<u8>> {
     let plan = Plan {
+        absent_files: Vec::new(),
+        offered_input: None,
+        stable_path: None,
         has_own_network: false,
         own_files: Vec::new(),
         separation: None,

@@ -85,6 +85,9 @@ pub(crate) fn probe(shim_client: &ShimClient, highest: SandboxLevel) -> Result<P
 /// A plan that only tries a fence.
 pub(crate) fn plan(fence: Fence, directory: &Path) -> Plan {
     Plan {
+        absent_files: Vec::new(),
+        offered_input: None,
+        stable_path: None,
         has_own_network: false,
         own_files: Vec::new(),
         separation: None,

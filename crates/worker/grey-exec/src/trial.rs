@@ -99,7 +99,7 @@ impl Trial<'_> {
             tried.internet.get_or_init(|| self.internet(confiner));
             tried.images.get_or_init(|| self.image(confiner).map_err(|why| why.detail));
         }
-        if !self.shim_client.takes_separations() {
+        if !self.shim_client.takes_new_plans() {
             return;
         }
         let Ok(separator) = tried.separation.get_or_init(|| self.separation()) else { return };

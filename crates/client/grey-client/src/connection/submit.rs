@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, JobCreated, JobRequest, calls};
+use grey_api::{Client, ClientError, JobCreated, JobRequest, Reason, TaskRequest, calls};
 
 use super::names::{Names, Purpose, kind_of_id};
 use super::retry::{again, has_ended};
@@ -48,8 +48,10 @@ pub async fn submit_job(
 ) -> Result<JobCreated, Error> {
     let key = keyed.map_or_else(fresh_key, |keyed| Ok(keyed.key.to_owned()))?;
     let fingerprint = keyed.and_then(|keyed| keyed.fingerprint.as_deref());
-    let request = with_ids(request, Names { client, target, reporter }).await?;
-    let (mut tries, begun) = (0, Instant::now());
+    let mut request = with_ids(request, Names { client, target, reporter }).await?;
+    let mut tries = 0;
+    let mut has_hints = true;
+    let begun = Instant::now();
     loop {
         let call =
             calls::submit_job(&request, Some(&key)).refuse_unplaceable(waits).with_fingerprint(fingerprint);
@@ -57,6 +59,11 @@ pub async fn submit_job(
             Ok(created) => {
                 warn_of(&created.notes, reporter);
                 return Ok(created);
+            }
+            // The servers are of 0.5.0.
+            Err(error) if has_hints && is_unknown_field(&error) => {
+                has_hints = false;
+                request.to_mut().tasks.iter_mut().for_each(TaskRequest::drop_hints);
             }
             Err(error) => {
                 // The client has already retried a refused request for this long.
@@ -70,6 +77,10 @@ pub async fn submit_job(
             }
         }
     }
+}
+
+fn is_unknown_field(error: &ClientError) -> bool {
+    error.problem().is_some_and(|problem| problem.reason == Some(Reason::UnknownField))
 }
 
 /// Shows the notes of an accepted submission, also with `--quiet`.

@@ -13,12 +13,11 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use grey_api::{
     BlobCreated, BlobQuery, BlobRequest, Call, Client, ClientError, Reason, batch, calls, queries,
 };
-use grey_files::Remark;
 use grey_inputs::{Inputs, Upload};
 
 use super::cluster_bucket;
 use crate::error::Error;
-use crate::{Bar, NoticeKind, Progress, Reporter, harmless, units};
+use crate::{Bar, Progress, Reporter, harmless, units};
 
 /// The most remarks of a kind that are reported.
 const MAX_REMARKS: usize = 10;
@@ -67,17 +66,14 @@ impl Sent {
     }
 }
 
-/// Says where tasks see other files than the user may expect.
+/// Names the effects that the user's rules and symlinks have on the files of tasks.
 pub fn report_remarks(inputs: &Inputs, reporter: &dyn Reporter) {
-    let (warnings, notes): (Vec<_>, Vec<_>) = inputs.take_remarks().into_iter().partition(Remark::is_warning);
-    for (remarks, kind) in [(notes, NoticeKind::Status), (warnings, NoticeKind::InputsDiffer)] {
-        remarks
-            .iter()
-            .take(MAX_REMARKS)
-            .for_each(|remark| reporter.notify(kind, &harmless(&remark.to_string())));
-        if let Some(more @ 1..) = remarks.len().checked_sub(MAX_REMARKS) {
-            reporter.notify(kind, &format!("and {more} more like these; --dry-run lists every symlink"));
-        }
+    let remarks = inputs.take_remarks();
+    for remark in remarks.iter().take(MAX_REMARKS) {
+        reporter.note(&harmless(&remark.to_string()));
+    }
+    if let Some(more @ 1..) = remarks.len().checked_sub(MAX_REMARKS) {
+        reporter.note(&format!("and {more} more like these; --dry-run lists every symlink"));
     }
 }
 

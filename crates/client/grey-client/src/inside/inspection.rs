@@ -16,7 +16,7 @@ const MAX_MESSAGE_BYTES: usize = 16 * 1024;
 /// How long a command that needs a running task waits for an assigned one.
 pub const START_LIMIT: Duration = Duration::from_secs(5);
 /// The bounds of the pause before the next look at a task that does not run yet.
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Passes the program's output to `take`, and reports its warnings.

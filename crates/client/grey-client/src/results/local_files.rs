@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use tempfile::TempPath;
 
-use crate::system::{create_link, create_unnamed, give_name, set_permissions};
+use crate::system::{create_link, create_unnamed, give_name, make_file_private, set_permissions};
 
 /// The size of the largest file that is searched for paths.
 const MAX_SEARCHED_BYTES: usize = 1 << 20;
@@ -28,17 +28,24 @@ pub struct Part {
     temporary: Option<TempPath>,
     /// Its time of modification.
     time: SystemTime,
+    is_private: bool,
     /// Its content, as long as it will be searched.
     searched: Option<Vec<u8>>,
 }
 
 impl Part {
-    pub fn create(directory: &Path, time: SystemTime) -> io::Result<Part> {
-        if let Some(file) = create_unnamed(directory) {
-            return Ok(Part { file, temporary: None, time, searched: Some(Vec::new()) });
+    pub fn create(directory: &Path, time: SystemTime, is_private: bool) -> io::Result<Part> {
+        let (file, temporary) = match create_unnamed(directory) {
+            Some(file) => (file, None),
+            None => {
+                let (file, temporary) = with_temporary_name(directory, |path| File::create_new(path))?;
+                (file, Some(temporary))
+            }
+        };
+        if is_private {
+            make_file_private(&file)?;
         }
-        let (file, temporary) = with_temporary_name(directory, |path| File::create_new(path))?;
-        Ok(Part { file, temporary: Some(temporary), time, searched: Some(Vec::new()) })
+        Ok(Part { file, temporary, time, is_private, searched: Some(Vec::new()) })
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -62,12 +69,12 @@ impl Part {
         })
     }
 
-    /// Gives the file its name. It takes over the permissions of the file that it replaces.
+    /// Gives the file its name. Unless it is private, it takes over the permissions of the file that it replaces.
     pub fn finish(self, path: &Path, executable: bool, replaced: Option<&Metadata>) -> io::Result<()> {
-        let Part { file, temporary, time, .. } = self;
+        let Part { file, temporary, time, is_private, .. } = self;
         // Some network file systems refuse to set times, and some have no permissions.
         drop(file.set_modified(time));
-        match replaced.filter(|replaced| replaced.is_file()) {
+        match replaced.filter(|replaced| replaced.is_file() && !is_private) {
             Some(replaced) => {
                 set_permissions(&file, replaced, executable).or_else(|error| match executable {
                     true => Err(error),

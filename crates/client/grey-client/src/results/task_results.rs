@@ -160,6 +160,9 @@ pub async fn save_outputs(client: &Client, result: &TaskResult, to: &Destination
 
 async fn save_files(client: &Client, result: &TaskResult, to: &Destination) -> Result<(), Error> {
     to.create(Path::new(""))?;
+    if let Destination::Directory(landing, below) = to {
+        landing.expect_private(below, &result.private_outputs)?;
+    }
     let expired = Expired::default();
     if let Some(directory) = &result.directory {
         let source = calls::get_task_outputs(&result.task).attempt(result.attempt);

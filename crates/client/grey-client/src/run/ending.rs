@@ -9,8 +9,7 @@ use crate::outcome::summarise;
 use crate::results::destination::{Destination, with_way_to_results};
 use crate::results::landing::Landing;
 use crate::results::task_results::{count_of_files, save_kept_files, save_outputs, save_proof};
-use crate::submission::advice::{advice, unsent_stdin};
-use crate::system::has_unread_input;
+use crate::submission::advice::advice;
 use crate::{NoticeKind, Progress, Reporter, environment, harmless};
 
 /// The most earlier attempts of a task with `resume` whose messages are reported.
@@ -146,15 +145,12 @@ async fn advise(client: &Client, asked: &TaskRequest, result: &TaskResult, repor
         return reporter
             .note(&format!("to set a variable, write `-e {}` before the program", harmless(word)));
     }
-    if let Some(advice) =
-        advice(&asked.command, &asked.inputs, result).filter(|_| asked.directories.is_empty())
+    // With absent files, the worker has named the missing one.
+    if asked.directories.is_empty()
+        && (asked.absent_files.is_empty() || result.outcome != "exited")
+        && let Some(advice) = advice(&asked.command, &asked.inputs, result)
     {
         reporter.note(&harmless(&advice));
-    }
-    if asked.stdin.is_none()
-        && let Some(advice) = unsent_stdin(&asked.command, &asked.inputs).filter(|_| has_unread_input())
-    {
-        reporter.notify(NoticeKind::InputsDiffer, &format!("warning: {advice}"));
     }
     environment::advise(client, asked, result, reporter).await;
 }

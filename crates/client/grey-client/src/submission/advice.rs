@@ -11,38 +11,6 @@ const TASK_FILES: [&str; 6] = ["toml", "yaml", "yml", "json", "ndjson", "jsonl"]
 /// Characters that only a shell interprets.
 const SHELL_CHARACTERS: &str = "|&;<>()$`\\\"'*?[]{}~";
 
-/// Programs that read standard input unless a file is named.
-const FILTERS: [&str; 17] = [
-    "awk",
-    "base64",
-    "cat",
-    "cut",
-    "grep",
-    "gzip",
-    "head",
-    "jq",
-    "md5sum",
-    "sed",
-    "sha256sum",
-    "sort",
-    "tail",
-    "tee",
-    "tr",
-    "uniq",
-    "wc",
-];
-/// Programs that read a script from standard input if they have no arguments.
-const INTERPRETERS: [&str; 7] = ["bash", "node", "perl", "python", "python3", "ruby", "sh"];
-
-/// Advice for a program that expects standard input, which a task has only by `--stdin`.
-pub fn unsent_stdin(command: &[String], inputs: &[InputRequest]) -> Option<String> {
-    let (program, arguments) = command.split_first()?;
-    let is_filter = FILTERS.contains(&program.as_str()) && inputs.is_empty();
-    let is_interpreter = INTERPRETERS.contains(&program.as_str()) && arguments.is_empty();
-    (is_filter || is_interpreter)
-        .then(|| format!("`{program}` had no standard input; `grey run --stdin - ...` passes yours on"))
-}
-
 /// A path relative to the working directory, without `.` parts; `None` if it leads elsewhere.
 fn relative(text: &str) -> Option<PathBuf> {
     let mut path = PathBuf::new();
@@ -186,19 +154,5 @@ mod tests {
         let advice = |program: &str| unsent_program(&[program.to_owned()]);
         assert!(advice("./Cargo.toml").unwrap().contains("by `inputs`"));
         assert_eq!((advice("ls"), advice("/etc/passwd")), (None, None));
-    }
-
-    #[test]
-    fn only_programs_that_read_standard_input_miss_it() {
-        for (command, is_missed) in [
-            (&["wc", "-l"][..], true),
-            (&["sh"], true),
-            (&["sh", "-c", "true"], false),
-            (&["make"], false),
-            (&[], false),
-        ] {
-            let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
-            assert_eq!(unsent_stdin(&command, &[]).is_some(), is_missed, "{command:?}");
-        }
     }
 }

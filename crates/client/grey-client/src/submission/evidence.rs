@@ -6,6 +6,7 @@ use grey_api::JobRequest;
 use grey_inputs::Inputs;
 use grey_request::BUILDS_LABEL;
 use grey_request::limits::{LABELS, NAME_BYTES};
+use grey_taskfile::{Kind, TaskFacts};
 
 use crate::environment::{Built, file_name};
 use crate::files::commit::{Claim, Files, record_commit};
@@ -52,6 +53,16 @@ pub(super) fn record(
     ];
     gaps.extend(of_tasks.into_iter().filter(|(applies, _)| *applies).map(|(_, gap)| gap.to_owned()));
     gaps
+}
+
+/// Gives commands the commit that [`record`] has found. A task has no `.git` in which it could look.
+pub(super) fn tell_commit(job: &mut JobRequest, facts: &[TaskFacts]) {
+    let Some((Claim { commit, .. }, _)) = Claim::of_labels(&job.labels) else { return };
+    for (task, facts) in job.tasks.iter_mut().zip(facts) {
+        if facts.kind == Kind::Command {
+            task.commit = Some(commit.clone());
+        }
+    }
 }
 
 /// Only a job of a repository is likely to be published.

@@ -4,7 +4,6 @@ pub mod advice;
 pub mod dry_run;
 pub mod env_file;
 mod evidence;
-mod file_times;
 pub mod outputs;
 pub mod prepare;
 pub mod standard_input;
@@ -14,12 +13,11 @@ mod variables;
 
 use std::collections::BTreeSet;
 
-use file_times::warn_of_file_times;
 use grey_api::{Client, JobCreated, JobRequest, ScheduleRequest, ScheduleStatus, TaskRequest, calls};
 use grey_inputs::Inputs;
 use grey_proof::Digest;
 use grey_request::{BUILDS_LABEL, COMMIT_LABELS};
-use grey_taskfile::Prepared;
+use grey_taskfile::{Prepared, TaskFacts};
 use outputs::{has_project, keep_changes, keep_unasked_changes, keeps_changes, raise_output_limit};
 use prepare::Ready;
 
@@ -52,6 +50,7 @@ pub struct Submission<'a> {
     pub results: Option<&'a Destination>,
     origin: Origin,
     is_like_shell: bool,
+    facts: Vec<TaskFacts>,
     shell_variables: BTreeSet<String>,
 }
 
@@ -63,8 +62,17 @@ impl<'a> Submission<'a> {
         origin: Origin,
     ) -> Result<Submission<'a>, Error> {
         let environments = Environments::of(&prepared, reading)?;
-        let Prepared { request, inputs, is_like_shell, .. } = prepared;
-        Ok(Submission { request, inputs, environments, results, origin, is_like_shell, shell_variables })
+        let Prepared { request, inputs, is_like_shell, facts, .. } = prepared;
+        Ok(Submission {
+            request,
+            inputs,
+            environments,
+            results,
+            origin,
+            is_like_shell,
+            facts,
+            shell_variables,
+        })
     }
 
     /// Says which files the tasks keep. Cache keys depend on these steps, so a dry run takes them, too.
@@ -86,7 +94,7 @@ impl<'a> Submission<'a> {
         restrict_cache(tasks, &self.inputs, reporter);
     }
 
-    /// Warns where the tasks will see other files than a shell, connects, uploads the files, and builds the environments.
+    /// Connects, uploads the files, and builds the environments.
     pub async fn send(
         mut self,
         build: &BuildSettings,
@@ -94,19 +102,12 @@ impl<'a> Submission<'a> {
         reporter: &'a dyn Reporter,
     ) -> Result<Sent<'a>, Error> {
         self.complete(target, reporter);
-        let Submission { mut request, inputs, environments, results, origin, shell_variables, .. } = self;
+        let Submission { mut request, inputs, environments, results, origin, facts, shell_variables, .. } =
+            self;
         if let Some(results) = results {
             results.note_cluster(target);
             // The files of a task file land in a directory for their task or stage.
             results.note_inputs(&inputs, origin != Origin::Submit && request.tasks.iter().all(keeps_changes));
-        }
-        if let Some(Destination::Directory(landing, _)) = results
-            && request.tasks.iter().any(|task| task.input_times.is_none())
-        {
-            landing.warn_of_old_targets(reporter);
-        }
-        warn_of_file_times(&request.tasks, reporter);
-        if let Some(results) = results {
             results.check().await?;
         }
         let client = connect(target, reporter).await?;
@@ -114,6 +115,7 @@ impl<'a> Submission<'a> {
         upload::send(&inputs, &client, reporter).await?;
         let built = environments.provide(&mut request, build, target, &client, reporter).await?;
         let mut gaps = evidence::record(&mut request, &inputs, &built, reporter);
+        evidence::tell_commit(&mut request, &facts);
         if !shell_variables.is_empty() {
             gaps.insert("`kind = \"command\"` gives its tasks variables of this shell".to_owned());
         }
@@ -160,6 +162,9 @@ impl Sent<'_> {
         }
         for task in &mut request.tasks {
             task.input_times = None;
+            task.time_order = None;
+            task.offered_input = None;
+            task.drop_hints();
             task.env.retain(|name, _| !self.shell_variables.contains(name));
             task.secret_env.retain(|name, _| !self.shell_variables.contains(name));
         }

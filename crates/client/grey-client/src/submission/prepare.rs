@@ -14,7 +14,7 @@ use crate::connection::session::Target;
 use crate::decisions::{Answer, Question, Subject, ask, record, screen, settling_command};
 use crate::error::{Error, REFUSED};
 use crate::files::local_inputs::Reading;
-use crate::{Progress, Reporter};
+use crate::{Progress, Reporter, harmless};
 
 /// The things that the flags of a command say about the reading of a document.
 pub struct Preparation<'a> {
@@ -96,6 +96,13 @@ impl Preparation<'_> {
                 inputs = inputs.previewing();
             }
             let mut prepared = reporter.during_blocking("reading the inputs", || build(inputs))?;
+            if let Some(remark) = prepared.inputs.lost_link()
+                && self.mode == Mode::Submit
+                && self.answer != Some(Answer::Leave)
+            {
+                return Err(Error { exit_status: REFUSED, ..Error::failed(harmless(&remark.to_string())) }
+                    .hint("add its path to .greyignore if tasks do not need it, or send it as a symlink with --keep-links"));
+            }
             let (shell_variables, mut questions) = self.add_variables(&mut prepared, &answers)?;
             questions
                 .retain(|question| !answers.settled.contains(&(question.project.clone(), question.name())));
@@ -160,10 +167,7 @@ impl Preparation<'_> {
         open.retain(|question| Some(&question.project) == project.as_ref());
         let proposed = Vec::from_iter(open.iter().map(|question| question.proposal(self.target.is_local())));
         let Some(given) = ask(&open, &proposed, reporter) else {
-            let message = format!(
-                "a shell has these, and tasks get them only if you say so:{}",
-                screen(&open, &proposed)
-            );
+            let message = format!("tasks get these only if you say so:{}", screen(&open, &proposed));
             return Err(Error { exit_status: REFUSED, ..Error::failed(message) }.hint(format!(
                 "to record these answers: {}\n  or decide for one command, with --ignored send or --ignored leave",
                 settling_command(&open, &proposed)

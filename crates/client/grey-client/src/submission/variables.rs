@@ -179,11 +179,10 @@ impl Searched {
         for name in mentions::in_text(line.as_bytes(), names) {
             found.insert(name, "the command".to_owned());
         }
-        for word in line.split(|letter: char| letter.is_whitespace() || "\"';|&()<>=".contains(letter)) {
-            let Some(path) = inputs.script_at(task, word) else { continue };
+        for (word, path) in inputs.scripts_of(task) {
             let key = (path.clone(), names.iter().map(|name| (*name).to_owned()).collect());
             for name in self.0.entry(key).or_insert_with(|| mentions::in_file(&path, names)).iter() {
-                found.entry(name.clone()).or_insert_with(|| format!("`{}`", harmless(word)));
+                found.entry(name.clone()).or_insert_with(|| format!("`{}`", harmless(&word)));
             }
         }
         found

@@ -1,6 +1,8 @@
 //! The parts of the command line that differ between operating systems.
 
 #[cfg(unix)]
+mod peeking;
+#[cfg(unix)]
 mod unix;
 #[cfg(windows)]
 mod windows;
@@ -9,6 +11,8 @@ use std::path::PathBuf;
 
 use futures_util::FutureExt;
 pub use grey_inputs::{identity, is_executable, is_pipe, private};
+#[cfg(unix)]
+pub use peeking::*;
 #[cfg(unix)]
 pub use unix::*;
 #[cfg(windows)]

@@ -83,6 +83,25 @@ pub fn set_permissions(file: &File, like: &Metadata, executable: bool) -> io::Re
     }))
 }
 
+/// Takes the permissions of the group and of others from a file.
+pub fn make_file_private(file: &File) -> io::Result<()> {
+    let permissions = Permissions::from_mode(file.metadata()?.permissions().mode() & !0o077);
+    match file.set_permissions(permissions) {
+        // FAT and many network file systems have one mode for all files.
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) =>
+        {
+            Ok(())
+        }
+        changed => changed,
+    }
+}
+
+/// The same for a directory.
+pub fn make_private(directory: &Path) -> io::Result<()> {
+    make_file_private(&File::open(directory)?)
+}
+
 /// A new file without a name in a directory's file system, if [`give_name`] can give it one later.
 #[cfg(target_os = "linux")]
 pub fn create_unnamed(directory: &Path) -> Option<File> {
@@ -165,12 +184,6 @@ pub fn window_size(stream: impl std::os::fd::AsFd) -> Option<(usize, usize)> {
 /// Whether this process is not a background job of the terminal behind stderr.
 pub fn is_in_foreground() -> bool {
     !rustix::termios::tcgetpgrp(io::stderr()).is_ok_and(|group| group != rustix::process::getpgrp())
-}
-
-/// Whether a pipe or a file at standard input has data that this process has not read.
-pub fn has_unread_input() -> bool {
-    let stdin = io::stdin();
-    !stdin.is_terminal() && rustix::io::ioctl_fionread(&stdin).is_ok_and(|bytes| bytes > 0)
 }
 
 /// The settings of the terminal behind standard input.

@@ -38,9 +38,53 @@ pub fn create_private_directory(path: &Path) -> io::Result<()> {
     std::fs::create_dir_all(path)
 }
 
-/// Unknown here: the advice that depends on it is left out.
-pub fn has_unread_input() -> bool {
-    false
+/// The things that standard input can be. Windows streams none of them.
+pub enum StandardInput {
+    Nothing,
+    File(File),
+    Stream(Peekable),
+    Opaque,
+}
+
+impl StandardInput {
+    pub fn here() -> io::Result<StandardInput> {
+        use std::os::windows::io::AsHandle;
+        let file = io::stdin().as_handle().try_clone_to_owned().map(File::from);
+        // The console and `NUL` have no metadata.
+        let has_data = file.and_then(|file| file.metadata()).is_ok();
+        Ok(if has_data { StandardInput::Opaque } else { StandardInput::Nothing })
+    }
+}
+
+pub fn read_at(_file: &File, _buffer: &mut [u8], _offset: u64) -> io::Result<usize> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub enum Peekable {}
+
+impl Peekable {
+    pub fn peek(&self, _max_bytes: usize) -> io::Result<Vec<u8>> {
+        match *self {}
+    }
+
+    pub fn widen(&self, _size_bytes: usize) {}
+
+    pub fn take(&self, _max_bytes: u64) -> io::Result<Vec<u8>> {
+        match *self {}
+    }
+
+    pub async fn until_readable(&self) -> io::Result<()> {
+        match *self {}
+    }
+}
+
+/// No mode bits open a file to other users.
+pub fn make_private(_path: &Path) -> io::Result<()> {
+    Ok(())
+}
+
+pub fn make_file_private(_file: &File) -> io::Result<()> {
+    Ok(())
 }
 
 /// No mode bits open a file to other users.

@@ -193,9 +193,13 @@ impl FlaggedTask {
             if let Some(other) = by_name.insert(name.clone(), path)
                 && !(other.is_dir() && path.is_dir())
             {
-                let (other, path, name) = (other.display(), path.display(), name.display());
-                let error = Error::failed(format!("--in {other} and --in {path} both become `{name}`"));
-                return Err(error.hint("send a directory above them, or rename one"));
+                let message = format!(
+                    "--in {} and --in {} both become `{}`",
+                    other.display(),
+                    path.display(),
+                    name.display()
+                );
+                return Err(Error::failed(message).hint("send a directory above them, or rename one"));
             }
         }
         Ok(())

@@ -130,6 +130,7 @@ pub fn map_lines(
         lines.extend(line.map_err(|error| Error::failed(error.to_string()))?);
         lines.push(b'\n');
     }
+    task.private_inputs = inputs.private_inputs(task);
     if !has_placeholder(&task.command) {
         task.command.push("{}".to_owned());
     }

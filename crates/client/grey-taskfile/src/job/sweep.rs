@@ -52,7 +52,9 @@ pub enum Axis {
 /// # Errors
 /// The problem of the grid.
 pub fn grid(axes: Vec<(String, Axis)>) -> Result<Rows, String> {
-    let (mut rows, mut lists, mut count) = (Rows::default(), Vec::new(), 1u64);
+    let mut rows = Rows::default();
+    let mut lists = Vec::new();
+    let mut count = 1u64;
     for (name, axis) in axes {
         let range = if let Axis::One(text) = &axis { ends(text) } else { None };
         let length = match (&axis, range) {

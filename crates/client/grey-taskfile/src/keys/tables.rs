@@ -465,6 +465,12 @@ mod tests {
                     "channel",
                     "best_effort_outputs",
                     "input_times",
+                    "time_order",
+                    "private_inputs",
+                    "absent_files",
+                    "output_directories",
+                    "commit",
+                    "offered_input",
                     "list_changes",
                     "purge_download_cache",
                 ])

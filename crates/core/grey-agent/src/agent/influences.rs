@@ -1,6 +1,6 @@
 //! The flags that a worker signs for an attempt.
 
-use grey_core::{AttemptResult, Entered, Influences, limits};
+use grey_core::{AttemptResult, Entered, Influences, OfferedInput, limits};
 
 use super::Held;
 
@@ -12,9 +12,13 @@ impl Held {
         let options = &self.context.spec.options;
         result.added.run_as = options.run_as.clone().map(Box::new);
         let found = result.added.influences.map_or(Entered::No, |influences| influences.entered);
+        // The attempt that has written a checkpoint may have read the input.
+        let is_streamed = options.offered_input == Some(OfferedInput::Streamed);
+        let has_streamed_input =
+            result.added.stdin_read_bytes.is_some() || (is_streamed && options.saved_state.is_some());
         result.added.influences = options.entered.map(|at_start| Influences {
             entered: at_start.max(found),
-            has_channel: options.channel.is_some(),
+            has_channel: options.channel.is_some() || has_streamed_input,
             has_warning: options.warning.is_some(),
         });
         // The servers may be too old for flags. All of them need a manifest for a cache hit and for provenance.

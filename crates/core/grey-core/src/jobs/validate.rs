@@ -3,9 +3,9 @@
 use super::after_jobs::check_after_jobs;
 use super::submission::{GroupSubmission, Submit, check_flow};
 use crate::model::{
-    DEVICE_MILLI, DUE_VARIABLE, Devices, ExecutorKind, GPU, GpuNeeds, JobWebhook, Rejection, SandboxLevel,
-    TaskMounts, TaskOptions, TaskSpec, TaskTree, TimeoutWarning, check_amount, check_devices, check_labels,
-    check_places, check_size, check_trees, limits, refuse,
+    DEVICE_MILLI, DUE_VARIABLE, Devices, ExecutorKind, GPU, GpuNeeds, JobWebhook, OfferedInput, Rejection,
+    SandboxLevel, TaskMounts, TaskOptions, TaskSpec, TaskTree, TimeoutWarning, check_amount, check_devices,
+    check_labels, check_places, check_size, check_trees, limits, refuse,
 };
 
 /// Variables that mark a task of an array or of a scheduled run. A submission may set them if its task was taken from
@@ -253,6 +253,9 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     if spec.options.channel.is_some() && (spec.stdin.is_some() || spec.options.cache.is_some()) {
         return refuse("channel", "cannot be combined with `stdin` or the cache; leave one out", 0);
     }
+    if spec.options.offered_input.is_some() && (spec.stdin.is_some() || spec.options.channel.is_some()) {
+        return refuse("offered_input", "cannot be combined with `stdin` or `channel`; leave one out", 0);
+    }
     spec.check_secrets()?;
     unproved_inputs(&spec.options)?;
     start_and_stop(&spec.options)?;
@@ -278,18 +281,32 @@ fn has_note(options: &TaskOptions) -> bool {
 
 /// Checks the inputs that have no digest in a proof.
 fn unproved_inputs(options: &TaskOptions) -> Result<(), Rejection> {
-    let field = match (&options.input_times, &options.download_cache) {
-        (Some(times), _) if times.size_bytes > limits::FILE_LIST_BYTES => {
-            return refuse("input_times", "is too large", limits::FILE_LIST_BYTES);
-        }
-        (Some(_), _) => "input_times",
-        (None, Some(_)) => "download_cache",
-        (None, None) => return Ok(()),
-    };
-    if options.cache.or(options.reproducible).is_some() || options.reexecutions.is_some() {
-        return refuse(field, "cannot be combined with the cache, `verify` or `reproducible`", 0);
+    if options.input_times.as_ref().is_some_and(|times| times.size_bytes > limits::FILE_LIST_BYTES) {
+        return refuse("input_times", "is too large", limits::FILE_LIST_BYTES);
     }
-    Ok(())
+    for (field, paths) in
+        [("private_inputs", &options.private_inputs), ("absent_files", &options.absent_files)]
+    {
+        at_most(
+            field,
+            limits::path_list_bytes(paths.as_deref().unwrap_or_default()),
+            limits::PATH_LIST_BYTES,
+        )?;
+    }
+    let is_cached = options.cache.is_some();
+    let is_compared = options.reproducible.is_some() || options.reexecutions.is_some();
+    let is_streamed = options.offered_input == Some(OfferedInput::Streamed);
+    let field =
+        if options.input_times.is_some() && (is_compared || (is_cached && options.time_order.is_none())) {
+            "input_times"
+        } else if options.download_cache.is_some() && (is_cached || is_compared) {
+            "download_cache"
+        } else if is_streamed && (is_cached || is_compared) {
+            "offered_input"
+        } else {
+            return Ok(());
+        };
+    refuse(field, "cannot be combined with the cache, `verify` or `reproducible`", 0)
 }
 
 fn output_paths(spec: &TaskSpec) -> Result<(), Rejection> {
@@ -396,7 +413,9 @@ fn environment(spec: &TaskSpec) -> Result<(), Rejection> {
         if name.is_empty() || name.contains('=') {
             return refuse("env", "has a name that is empty or contains `=`", 0);
         }
-        if name.starts_with("GREY_") && !TAKEN_VARIABLES.contains(&name.as_str()) {
+        // Servers propose the commit only from level 38 on.
+        let is_allowed = TAKEN_VARIABLES.contains(&name.as_str()) || name == grey_variables::COMMIT;
+        if name.starts_with("GREY_") && !is_allowed {
             return refuse("env", "sets a GREY_ variable, which Grey sets itself", 0);
         }
     }

@@ -6,10 +6,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::entering::{Entered, Influences};
 use super::ids::{Epoch, TaskRange};
+use super::level::COMMAND_LEVEL;
 use super::level::{NOTES_LEVEL, SHELL_LEVEL};
 use super::note::{Note, NoteKind};
 use super::tagged::tagged_fields;
 use super::tagged::tail::Tail;
+use super::task::TimeOrder;
 use super::task::{Architecture, BlobReference, DirectoryReference, SandboxLevel};
 use super::unix_user::RunAs;
 
@@ -210,6 +212,12 @@ tagged_fields! {
         changes: Box<Content> = 6, since SHELL_LEVEL;
         /// The time for which its worker fetched inputs before the start, in milliseconds, if that took long.
         input_wait_ms: u32 = 7, since NOTES_LEVEL;
+        /// The bytes that it has read of its streamed input, unless they are 0.
+        stdin_read_bytes: u64 = 8, since COMMAND_LEVEL;
+        /// The outputs that only their owner may use, if there are any.
+        private_outputs: Box<[String]> = 9, since COMMAND_LEVEL;
+        /// The option `time_order` of its task, with the finding whether it has mattered.
+        time_order: Box<TimeOrder> = 10, since COMMAND_LEVEL;
     }
 }
 

@@ -50,5 +50,8 @@ pub const MAINTENANCE_LEVEL: u16 = 37;
 /// Introduces tasks that run at most once, the names of those who cancel, the public queue, and the ownership of jobs.
 pub const LAB_LEVEL: u16 = 37;
 
+/// Introduces offered input, private paths, the order of times, absent files and the directories of outputs.
+pub const COMMAND_LEVEL: u16 = OPEN_LEVEL;
+
 /// Introduces separated tasks, network rules below the isolation level `full`, and the people who own work.
 pub const SAFETY_LEVEL: u16 = OPEN_LEVEL;

@@ -102,6 +102,14 @@ pub const MESSAGE_BYTES: usize = 512;
 /// Notes of a result. The text of each has at most [`MESSAGE_BYTES`].
 pub const RESULT_NOTES: usize = 8;
 
+/// Bytes of a list of private or absent paths, with 1 for the end of each.
+pub const PATH_LIST_BYTES: usize = 4 * 1024;
+
+/// The size of such a list.
+pub fn path_list_bytes(paths: &[String]) -> usize {
+    paths.iter().map(|path| path.len() + 1).sum()
+}
+
 /// Bytes of the list of a task's input times, and of the list of an attempt's changes.
 pub const FILE_LIST_BYTES: u64 = 60 * 1024 * 1024;
 

@@ -72,6 +72,7 @@ impl TaskSpec {
             ("`gang`", options.gang.is_some()),
             ("`resume`", options.resume.is_some()),
             ("a channel", options.channel.is_some()),
+            ("streamed input", options.offered_input == Some(crate::OfferedInput::Streamed)),
             ("`api_access`", options.api_access.is_some()),
             ("an absolute `workdir`", options.workdir.as_ref().is_some_and(|path| path.starts_with('/'))),
             ("a result of its client", options.unproved_key.is_some()),

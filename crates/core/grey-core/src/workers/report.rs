@@ -464,6 +464,10 @@ fn check_shape(body: &Report) -> Result<(), Rejection> {
         {
             return refuse("changes", "are too long for a report", limits::INLINE_OUTPUT_BYTES as u64);
         }
+        let private_outputs = run.result.added.private_outputs.as_deref().unwrap_or_default();
+        if limits::path_list_bytes(private_outputs) > limits::PATH_LIST_BYTES {
+            return refuse("private_outputs", "are too many", limits::PATH_LIST_BYTES as u64);
+        }
         let notes = run.result.added.notes.as_deref().unwrap_or_default();
         if notes.len() > limits::RESULT_NOTES
             || notes.iter().any(|note| note.text.len() > limits::MESSAGE_BYTES)

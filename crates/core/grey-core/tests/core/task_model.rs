@@ -108,8 +108,13 @@ fn cases_with(digest: Digest, directory: DirectoryReference, part: ArrayPart, se
         // Servers then replace it by the user who has asked for the rerun.
         run_as = Some(grey_core::RunAs { name: text(), uid: 1_000 }) => Miss, Keeps;
         download_cache = Some(Box::default()) => Miss, Keeps;
-        // Only a task that is never cached can have them.
+        // The lookup compares the order with the stored result, where that has depended on it.
         input_times = Some(Box::new(blob(1, 1))) => Hit, Keeps;
+        time_order = Some(Box::new(grey_core::TimeOrder { digest, may_matter: true })) => Hit, Keeps;
+        private_inputs = Some([text()].into()) => Miss, Keeps;
+        offered_input = Some(grey_core::OfferedInput::Withheld) => Miss, Keeps;
+        absent_files = Some([text()].into()) => Hit, Keeps;
+        output_directories = set => Hit, Keeps;
         directories = Some(vec![InputDirectory { path: text(), content: directory }]) => Miss, Keeps;
         trees = Some(vec![TaskTree { place: "/".to_owned(), blob: blob(1, 1) }]) => Miss, Keeps;
         environment_layers = Some(vec![blob(1, 1)]) => Miss, Keeps;
@@ -283,6 +288,8 @@ fn selection_differs_from_the_released_one_only_where_that_lacked_a_field() {
     // No cached task is `noop`, is in a gang or avoids nodes.
     let corrected = [
         "executor",
+        "private_inputs",
+        "offered_input",
         "architecture",
         "placement",
         "card_part",

@@ -405,7 +405,8 @@ fn node_plane(
     issuing: Arc<Issuing>,
     remote_logs: Arc<RemoteLogs>,
 ) -> axum::Router {
-    let (cluster, control) = (credentials.cluster(), &node.live.control.sender);
+    let cluster = credentials.cluster();
+    let control = &node.live.control.sender;
     let admission = Admission::new(
         cluster,
         control.clone(),

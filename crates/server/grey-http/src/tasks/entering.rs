@@ -6,7 +6,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{ErrorCode, ExecFrame, ExecFrames, Problem};
 use grey_core::{
-    Ability, AttemptId, Command, ExecEvent, ForbiddenBy, Phase, RecordExec, State, TaskId, TenantId,
+    Ability, AttemptId, Command, ExecEvent, ForbiddenBy, OfferedInput, Phase, RecordExec, State, TaskId,
+    TenantId,
 };
 use grey_node::attempts::{MARK_PORT, NOT_MARKED};
 use grey_proof::Digest;
@@ -77,7 +78,8 @@ fn target(state: &State, task: TaskId, way: Ability, caller: &Caller) -> Option<
         return Some(Target { held, tenant, refusal: Some(refusal), unmarked: Vec::new() });
     }
     if way == Ability::Channel {
-        let refusal = spec.options.channel.is_none().then(|| {
+        let is_streamed = spec.options.offered_input == Some(OfferedInput::Streamed);
+        let refusal = (spec.options.channel.is_none() && !is_streamed).then(|| {
             Problem::new(ErrorCode::Conflict, format!("task {task} has no channel"))
                 .hint("submit it with `channel`")
         });

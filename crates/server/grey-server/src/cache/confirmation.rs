@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use grey_core::{Ability, AttemptResult, Content, NoteKind, ReadCheck, Reads, TaskSpec, UnixUser, Worker};
+use grey_core::{
+    Ability, AttemptResult, Content, NoteKind, ReadCheck, Reads, TaskSpec, TimeOrder, UnixUser, Worker,
+};
 use grey_machine::reads::{ReadList, Reader};
 use grey_node::spawn::spawn_future;
 use tokio::runtime::Handle;
@@ -23,6 +25,14 @@ pub(super) fn reads_to_confirm<'a>(
     spec: &TaskSpec,
     result: &'a AttemptResult,
 ) -> Result<Option<&'a Reads>, String> {
+    let has_same_times =
+        TimeOrder::allows_hit(spec.options.time_order.as_deref(), result.added.time_order.as_deref());
+    if !has_same_times && spec.options.read_check != Some(ReadCheck::Off) {
+        return Err(
+            "its inputs have other modification times, whose order counts for `make`, Snakemake and ninja"
+                .to_owned(),
+        );
+    }
     // `always` takes a result whatever it has read, but a higher output limit must bring the files that it has dropped.
     let lacks_files = result.added.notes.iter().flatten().any(|note| note.kind == NoteKind::FilesLeftOut);
     match (spec.options.read_check, result.added.reads.as_deref()) {

@@ -17,7 +17,7 @@ pub(crate) mod webhook;
 use axum::http::HeaderMap;
 use checks::{Validated, validate_and_measure};
 use grey_api::{ErrorCode, JobCreated, Problem};
-use grey_core::{Answer, Command, IdempotencyKey, JobId, Submit, TaskRange, limits};
+use grey_core::{Answer, COMMAND_LEVEL, Command, IdempotencyKey, JobId, Submit, TaskRange, limits};
 use grey_health::Level;
 use grey_node::clock::wall_ms;
 use grey_replica::Replica;
@@ -93,6 +93,11 @@ pub async fn prepared(
             .limit(limits::BATCH_TASKS as u64)
             .hint("send several submissions, or one task with a `count`"));
     }
+    if submitter.feature_level < COMMAND_LEVEL {
+        for group in &mut groups {
+            group.request.drop_hints();
+        }
+    }
     let of_jobs = name_tasks_of_earlier_jobs(node, submitter.id, &mut groups).await?;
     placement::complete(&node.live, submitter, &mut groups).await?;
     let positions = grey_request::positions(&groups);
@@ -107,6 +112,9 @@ pub async fn prepared(
     client_timeout_ms(&submission.labels)?;
     submission.submitter = submitter.name.clone();
     run_as::stamp(submitter, &mut submission);
+    if submitter.feature_level >= COMMAND_LEVEL {
+        ask_for_private_outputs(&mut submission);
+    }
     check_source_tasks(&node.stored, submitter.scope, &submission, &of_jobs).await?;
     for (number, group) in submission.groups.iter().enumerate() {
         if let Some(reexecutions) = group.spec.options.reexecutions {
@@ -117,6 +125,16 @@ pub async fn prepared(
         }
     }
     Ok((submission, positions))
+}
+
+/// Lets the results of all tasks name their private outputs, whichever client has submitted them.
+fn ask_for_private_outputs(submission: &mut Submit) {
+    for group in &mut submission.groups {
+        // Writing to shared options would copy them.
+        if group.spec.options.large_outputs.is_some() && group.spec.options.private_inputs.is_none() {
+            group.spec.options.private_inputs = Some(std::sync::Arc::default());
+        }
+    }
 }
 
 /// Checks a submission and proposes it. `positions` has the position of each group's first task in the

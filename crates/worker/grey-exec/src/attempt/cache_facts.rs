@@ -1,11 +1,15 @@
 //! The part of a result that only cached tasks have.
 
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 
-use grey_core::{Architecture, Outcome, ReadCheck, Reads, ResultFields};
+use grey_core::{Architecture, Outcome, ReadCheck, Reads, ResultFields, TimeOrder};
 
 use super::{Running, bounded, separation};
-use crate::directory::KILLED_STRAGGLERS;
+use crate::directory::{KILLED_STRAGGLERS, WORK};
+use crate::output::file::shown;
+use crate::reads::input_use::InputUse;
 use crate::reads::sight::Sight;
 use crate::user::Identity;
 
@@ -45,6 +49,44 @@ impl Running<'_> {
         reads
     }
 
+    fn time_order(&self) -> Option<Box<TimeOrder>> {
+        let spec = &self.execution.spec;
+        let mut order = spec.options.time_order.clone()?;
+        // The shim of an earlier version does not look for build files.
+        if spec.is_watched()
+            && self.ground.shim_client.takes_new_plans()
+            && let Some(found) = InputUse::of(self.directory)
+        {
+            order.may_matter = found.uses_times;
+        }
+        Some(order)
+    }
+
+    /// Fails an attempt that has looked for a file which its submitter has. In a shell, it would have found that file.
+    pub(super) fn with_absent_file(&self, outcome: Outcome, message: String) -> (Outcome, String) {
+        let Outcome::Exited(status) = outcome else { return (outcome, message) };
+        if self.execution.spec.options.absent_files.is_none() {
+            return (outcome, message);
+        }
+        let work = self.directory.path.join(WORK);
+        let missed = InputUse::of(self.directory).unwrap_or_default().missed;
+        // Programs look for their own outputs before they write them.
+        let Some(path) =
+            missed.iter().find(|path| work.join(OsStr::from_bytes(path)).symlink_metadata().is_err())
+        else {
+            return (outcome, message);
+        };
+        let cause = format!(
+            "the task has looked for `{}`, which your project has, but it got only its inputs; send that with --in or \
+             `inputs`, or the whole project with --project or `project`",
+            shown(path)
+        );
+        match status {
+            0 => (Outcome::InputRefused, format!("{cause}; --no-defaults runs it without")),
+            _ => (outcome, format!("exit code {status}; {cause}")),
+        }
+    }
+
     /// The facts that decide whether the result of a cached task can be used again.
     pub(super) fn facts_for_cache(&self, outcome: Outcome) -> ResultFields {
         let spec = &self.execution.spec;
@@ -69,6 +111,7 @@ impl Running<'_> {
         ResultFields {
             architecture: Some(Architecture::named(std::env::consts::ARCH)),
             reads: reads.map(fit),
+            time_order: self.time_order(),
             ..ResultFields::default()
         }
     }

@@ -8,11 +8,13 @@ mod distributed;
 mod home;
 mod isolation;
 pub(crate) mod limits;
+mod offered_input;
 mod outcome;
 mod output_files;
 mod prepare;
 mod separation;
 pub(crate) mod shortage;
+mod stable_path;
 mod start_fault;
 mod user;
 
@@ -44,7 +46,7 @@ use crate::output::capture::{Brought, Capture, Taken};
 use crate::output::state::left_behind;
 use crate::output::watch::OutputWatch;
 use crate::protocol::message::{Clock, End, Halted, ToShim};
-use crate::protocol::plan::Report;
+use crate::protocol::plan::{Plan, Report};
 use crate::protocol::record::{self, Kept};
 use crate::reads::Inspector;
 use crate::sandbox::network::spec::NetworkOptions;
@@ -184,10 +186,7 @@ fn start_and_run(
     let attempt = execution.attempt;
     let directory = (ground.work.create(attempt, directory_owner(execution)))
         .map_err(|error| NotStarted::failed("the attempt's directory cannot be created", error))?;
-    let mut plan = prepare::plan(ground.fence, execution, &directory)
-        .map_err(|message| NotStarted::Ended(Outcome::Infrastructure, message))?;
-    plan.is_watched = execution.spec.is_watched() && ground.shim_client.takes_watches();
-    plan.has_channel = execution.spec.options.channel.is_some();
+    let mut plan = first_plan(ground, execution, &directory)?;
     ground.download_caches.purge(execution).map_err(|error| match error {
         CacheError::InUse => NotStarted::Ended(Outcome::InputRefused, error.to_string()),
         CacheError::Io(error) => NotStarted::failed("the download cache cannot be purged", error),
@@ -253,6 +252,25 @@ fn start_and_run(
     let pipes = pipes.map(Some);
     let watched = Watched { level, mailbox, captures, pipes, capped, confined, cache, may_begin_again: true };
     Ok(Running::new(ground, execution, pending_control, &directory, watched).run(ran, started))
+}
+
+/// The plan of an attempt, without its isolation.
+fn first_plan(
+    ground: &Ground<'_>,
+    execution: &Execution,
+    directory: &AttemptDirectory,
+) -> Result<Plan, NotStarted> {
+    let stable_path = stable_path::choose(ground, execution, directory)
+        .map_err(|error| NotStarted::failed("the place of the project cannot be created", error))?;
+    let mut plan = prepare::plan(ground.fence, execution, directory, stable_path)
+        .map_err(|message| NotStarted::Ended(Outcome::Infrastructure, message))?;
+    let options = &execution.spec.options;
+    plan.is_watched = execution.spec.is_watched() && ground.shim_client.takes_watches();
+    plan.has_channel = options.channel.is_some();
+    if plan.is_watched && ground.shim_client.takes_new_plans() {
+        plan.absent_files.extend(options.absent_files.as_deref().unwrap_or_default().iter().map(Into::into));
+    }
+    Ok(plan)
 }
 
 fn place_inputs(
@@ -389,6 +407,7 @@ struct Running<'a> {
     notes: Vec<Note>,
     /// The list of its changes, if its task asks for one.
     changes: Option<Vec<u8>>,
+    private_outputs: Option<Box<[String]>>,
     /// Whether it has dropped files that a task without `best_effort_outputs` would have failed for.
     has_dropped_outputs: bool,
 }
@@ -425,6 +444,7 @@ impl<'a> Running<'a> {
             trouble,
             notes: Vec::new(),
             changes: None,
+            private_outputs: None,
             has_dropped_outputs: false,
         }
     }
@@ -693,7 +713,10 @@ impl<'a> Running<'a> {
         usage: Usage,
     ) -> Executed {
         let (sandbox, usage_source) = (self.level, self.usage_source);
-        let added = self.facts_for_cache(outcome);
+        let mut added = self.facts_for_cache(outcome);
+        added.stdin_read_bytes =
+            self.input_record().map(|record| record.read_bytes).filter(|bytes| *bytes > 0);
+        let (outcome, message) = self.with_absent_file(outcome, message);
         let message = self.with_likely_cause(outcome, message);
         let resumes = self.execution.spec.options.resume.filter(|()| !outcome.is_success());
         let message = match resumes.and_then(|()| left_behind(self.directory)) {
@@ -718,6 +741,7 @@ impl<'a> Running<'a> {
             (Ok(stdout), Ok(stderr)) => {
                 let mut executed = executed(stdout, stderr, files, outcome, &message);
                 executed.added.add_notes(self.notes);
+                executed.added.private_outputs = self.private_outputs;
                 executed.added.changes = self.changes.map(|list| Box::new(Content::Inline(list)));
                 executed
             }

@@ -45,6 +45,9 @@ impl Running<'_> {
                 return (Outcome::Infrastructure, message.to_owned());
             }
         };
+        if let Some(starved) = self.starved() {
+            return starved;
+        }
         // A shell may ignore a write that the cap has refused, and exit with 0.
         let directory = self.directory.descriptor();
         if let Some(message) = self.capped.as_ref().and_then(|capped| capped.check_disk_at_end(directory)) {

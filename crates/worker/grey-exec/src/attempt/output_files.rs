@@ -25,6 +25,7 @@ impl Running<'_> {
         let mut collected =
             collect(self.directory, &self.execution.spec, self.left_bytes(), !self.may_begin_again)?;
         self.changes = collected.changes.take();
+        self.private_outputs = collected.private.take();
         Ok(collected)
     }
 

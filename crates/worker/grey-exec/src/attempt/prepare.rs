@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 use grey_agent::Execution;
 use grey_core::{Rendezvous, TaskSpec};
@@ -27,6 +27,7 @@ pub(crate) fn plan(
     fence: Fence,
     execution: &Execution,
     directory: &AttemptDirectory,
+    stable_path: Option<PathBuf>,
 ) -> Result<Plan, String> {
     let spec = &execution.spec;
     let absolute = |path: &Path| {
@@ -38,7 +39,14 @@ pub(crate) fn plan(
         directory: directory.path.clone(),
         stdin: execution.stdin.as_deref().map(absolute).transpose()?,
         command: spec.command.iter().map(|word| word.clone().into_bytes()).collect(),
-        environment: environment(execution, &directory.path),
+        environment: environment(
+            execution,
+            &directory.path,
+            stable_path.as_deref().unwrap_or(&directory.path),
+        ),
+        absent_files: Vec::new(),
+        offered_input: spec.options.offered_input,
+        stable_path,
         is_watched: false,
         has_channel: false,
         has_own_network: false,
@@ -113,7 +121,8 @@ fn with_project(value: &str, project: &[u8]) -> Vec<u8> {
 }
 
 /// Environment variables in rising precedence: Grey's defaults, the task's own, and those that only Grey may set.
-fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
+/// `directory` is the path by which the task knows the attempt's directory. Secrets are mounted only at the real one.
+fn environment(execution: &Execution, real_directory: &Path, directory: &Path) -> Vec<Vec<u8>> {
     let below = |name: &str| directory.join(name).as_os_str().as_bytes().to_vec();
     let mut variables: BTreeMap<&str, Vec<u8>> = BTreeMap::from([
         ("PATH", SEARCH_PATH.as_bytes().to_vec()),
@@ -147,11 +156,12 @@ fn environment(execution: &Execution, directory: &Path) -> Vec<Vec<u8>> {
     }
     crate::environment::add_variables(&execution.surroundings.layers, &below(WORK), &mut variables);
     if execution.spec.options.api_access.is_some() {
-        variables
-            .insert(grey_variables::TASK_CONTEXT, below(&format!("{SECRETS}/{}", grey_agent::CONTEXT_FILE)));
+        let context = real_directory.join(SECRETS).join(grey_agent::CONTEXT_FILE);
+        variables.insert(grey_variables::TASK_CONTEXT, context.as_os_str().as_bytes().to_vec());
     }
     if !execution.secrets.files.is_empty() {
-        variables.insert(grey_variables::SECRETS, below(SECRETS));
+        variables
+            .insert(grey_variables::SECRETS, real_directory.join(SECRETS).as_os_str().as_bytes().to_vec());
     }
     variables.extend(execution.spec.options.resume.map(|()| (grey_variables::STATE, below(STATE))));
     variables.extend(execution.spec.options.workdir.as_ref().map(|_| (grey_variables::INPUTS, below(WORK))));

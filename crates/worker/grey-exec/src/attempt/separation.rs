@@ -42,10 +42,10 @@ pub(super) fn separate(
     plan: &mut Plan,
 ) -> Result<(), NotStarted> {
     let files = execution.surroundings.files.iter().filter(|file| file.source == file.place);
-    let needed = Needed {
-        shown: files.map(|file| file.source.clone()).collect(),
-        writable: cache.iter().map(|cache| cache.source.clone()).collect(),
-    };
+    let mut shown = Vec::from_iter(files.map(|file| file.source.clone()));
+    // A place beside the attempt's directory would be hidden.
+    shown.extend(plan.stable_path.clone().filter(|path| path.parent() == plan.directory.parent()));
+    let needed = Needed { shown, writable: cache.iter().map(|cache| cache.source.clone()).collect() };
     separator
         .separate(&execution.tenant, execution.spec.attempt_facts().user, needed, plan)
         .map_err(|error| NotStarted::failed("the task cannot be separated", error))?;

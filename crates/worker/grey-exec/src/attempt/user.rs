@@ -40,7 +40,7 @@ pub(super) fn log_in(
     plan.set_default_variable("USER", &account.name);
     plan.set_default_variable("LOGNAME", &account.name);
     plan.set_default_variable("SHELL", &account.shell);
-    let default_home = [b"HOME=", plan.directory.as_os_str().as_bytes()].concat();
+    let default_home = [b"HOME=", plan.known_path().as_os_str().as_bytes()].concat();
     let has_default_home = plan.environment.iter().any(|variable| variable.starts_with(&default_home));
     let home = (has_default_home && account.home.is_absolute()).then(|| account.home.clone());
     let mut login =

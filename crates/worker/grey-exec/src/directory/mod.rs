@@ -3,6 +3,7 @@
 pub(crate) mod disk_use;
 pub(crate) mod owner;
 mod spare;
+pub(crate) mod stable;
 
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
@@ -79,6 +80,8 @@ pub(crate) const LAYERS_SUFFIX: &str = ".layers";
 /// After the name of an attempt's directory: the file which says that it was entered. It lies beside the directory, where
 /// no task at the level `full` sees it.
 const ENTERED_SUFFIX: &str = ".entered";
+/// After the name of an attempt's directory: the record of its offered input.
+pub(crate) const INPUT_SUFFIX: &str = ".input";
 /// The mode of an attempt's directory whose task has a user of its own. The task owns only the directories below.
 pub(crate) const HANDED_OVER: u32 = 0o711;
 /// The name prefix of directories that are being removed or wait for reuse. A sweep removes both.
@@ -122,6 +125,7 @@ fn is_ours(name: &[u8]) -> bool {
     }
     name.trim_end_matches(LAYERS_SUFFIX)
         .trim_end_matches(ENTERED_SUFFIX)
+        .trim_end_matches(INPUT_SUFFIX)
         .split_once('-')
         .is_some_and(|(task, epoch)| task.parse::<TaskId>().is_ok() && epoch.parse::<Epoch>().is_ok())
 }
@@ -182,7 +186,8 @@ impl WorkDirectory {
         let kept: BTreeSet<Vec<u8>> = going_on
             .iter()
             .flat_map(|attempt| {
-                ["", LAYERS_SUFFIX, ENTERED_SUFFIX].map(|end| (name_of(*attempt) + end).into_bytes())
+                ["", LAYERS_SUFFIX, ENTERED_SUFFIX, INPUT_SUFFIX]
+                    .map(|end| (name_of(*attempt) + end).into_bytes())
             })
             .collect();
         let unusable = |source: io::Error| ExecError::WorkDirectory { path: self.path.clone(), source };
@@ -266,6 +271,8 @@ impl WorkDirectory {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
+        // Few attempts have one.
+        let _ = rustix::fs::unlinkat(&self.descriptor, name_of(attempt) + INPUT_SUFFIX, AtFlags::empty());
         if let Ok(directory) = rustix::fs::openat(&self.descriptor, &name, OPEN_DIRECTORY, Mode::empty()) {
             for file in [STDOUT, STDERR, READS] {
                 let _ = rustix::fs::unlinkat(&directory, file, AtFlags::empty());

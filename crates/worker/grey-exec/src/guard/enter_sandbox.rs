@@ -111,7 +111,14 @@ fn enter_root(
     let directory = &plan.directory;
     let identity = |facts: Stat| (facts.st_dev, facts.st_ino);
     let own = identity(rustix::fs::stat(directory)?);
-    private_root::enter(thread, directory, confinement, groups, plan.propagation())?;
+    private_root::enter(
+        thread,
+        directory,
+        plan.stable_path.as_deref(),
+        confinement,
+        groups,
+        plan.propagation(),
+    )?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let found = rustix::fs::openat2(CWD, directory, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?;
     if identity(rustix::fs::fstat(&found)?) != own {

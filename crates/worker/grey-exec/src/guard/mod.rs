@@ -4,6 +4,7 @@
 mod allotment;
 pub(crate) mod enter_sandbox;
 mod exec;
+mod input_feed;
 mod inspect;
 pub(crate) mod lease;
 mod own_files;
@@ -34,7 +35,9 @@ use crate::cgroup::handles::CgroupHandles;
 use crate::inputs::overlay::Layers;
 use crate::os::fence::Fence;
 use crate::os::system::{self, SingleThread};
+use crate::protocol::input_record::InputRecord;
 use crate::protocol::plan::{LENGTH_BYTES, PLAN_BYTES, Plan, Report, Stage};
+use input_feed::InputFeed;
 use lease::{Lease, LeaseWatch, Slot};
 use task_channel::TaskChannel;
 
@@ -108,6 +111,26 @@ pub(crate) struct Opened {
     pub(crate) is_terminal: bool,
 }
 
+/// The guard's end of a task's standard input.
+enum TaskInput {
+    /// The task reads a file by itself.
+    File,
+    Channel(TaskChannel),
+    Feed(Box<InputFeed>),
+}
+
+impl TaskInput {
+    fn of(plan: &Plan, stdin: &mut File, record: Option<File>) -> io::Result<TaskInput> {
+        if let Some((offered, record)) = plan.offered_input.zip(record) {
+            Ok(TaskInput::Feed(Box::new(InputFeed::replace(stdin, offered, plan.user(), record)?)))
+        } else if plan.has_channel {
+            Ok(TaskInput::Channel(TaskChannel::replace(stdin)?))
+        } else {
+            Ok(TaskInput::File)
+        }
+    }
+}
+
 /// Sends a report. An error means that the shim is gone, which the closed socket shows as well.
 pub(crate) fn send(channel: &OwnedFd, report: Report) {
     let mut rest: &[u8] = &report.encode();
@@ -165,6 +188,9 @@ fn guard(
     }
     let paths = plan.resource_caps.as_ref().map_or(&[][..], |resource_caps| &resource_caps.cgroup_files);
     let cgroups = CgroupHandles::open(paths).map_err(Failure::at(Stage::Process))?;
+    // The fence may hide the place of this file.
+    let input_record = plan.offered_input.map(|_| InputRecord::create(&plan.directory));
+    let input_record = input_record.transpose().map_err(Failure::at(Stage::Stdin))?;
     if plan.gives_up_rights() {
         enter_sandbox::give_files(&plan, [&stdout, &stderr], |source, target| copy(channel, source, target))?;
     }
@@ -189,11 +215,7 @@ fn guard(
         }
         Some(confinement) => enter_sandbox::enter(thread, &plan, confinement, &cgroups)?,
     };
-    let task_channel = plan
-        .has_channel
-        .then(|| TaskChannel::replace(&mut stdin))
-        .transpose()
-        .map_err(Failure::at(Stage::Stdin))?;
+    let input = TaskInput::of(&plan, &mut stdin, input_record).map_err(Failure::at(Stage::Stdin))?;
     // The files exist as long as this guard holds them.
     let _secrets = secret_files::place(fence, &plan)?;
     let opened = Opened { stdin, stdout, stderr, cgroups, is_terminal: false };
@@ -213,7 +235,7 @@ fn guard(
         LeaseWatch::new(lease, slot).map_err(Failure::at(Stage::Process))?,
         &plan,
         &opened,
-        (gateway, task_channel),
+        (gateway, input),
         channel,
     )
 }
@@ -297,6 +319,9 @@ fn raise_fence(thread: &SingleThread, fence: Fence, plan: &Plan) -> io::Result<O
     plan.login.iter().try_for_each(passage::open)?;
     if let Some(separation) = &plan.separation {
         separate::enter(thread, &plan.directory, separation)?;
+    }
+    if let Some(path) = &plan.stable_path {
+        passage::show_again(&plan.directory, path)?;
     }
     own_files::place(&plan.own_files)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;

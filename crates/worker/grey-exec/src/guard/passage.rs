@@ -12,6 +12,7 @@ use std::path::Path;
 use rustix::fs::{CWD, FileType, Mode};
 use rustix::mount::MountFlags;
 
+use crate::directory::stable::COMMON_PLACE;
 use crate::sandbox::private_root::{attach, copy};
 use crate::user::Login;
 
@@ -26,6 +27,27 @@ pub(super) fn open(login: &Login) -> io::Result<()> {
         show(mount, path)?;
     }
     Ok(())
+}
+
+/// Shows the attempt's directory at its stable path.
+pub(super) fn show_again(directory: &Path, path: &Path) -> io::Result<()> {
+    let above = match path.parent() {
+        // The worker has chosen the common place because the directory above it is empty.
+        Some(above) if path == Path::new(COMMON_PLACE) && !path.exists() => above,
+        _ => return bind(directory, path),
+    };
+    cover(above)?;
+    bind(directory, path)?;
+    // Files that a task wrote into the cover would vanish without an error.
+    let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
+    Ok(rustix::mount::mount_remount(above, flags, "")?)
+}
+
+/// Like [`show`], with calls that kernels before 5.2 have too.
+fn bind(directory: &Path, path: &Path) -> io::Result<()> {
+    rustix::process::umask(Mode::WGRP | Mode::WOTH);
+    DirBuilder::new().recursive(true).mode(0o755).create(path)?;
+    Ok(rustix::mount::mount_bind_recursive(directory, path)?)
 }
 
 /// Covers a directory with an empty one.

@@ -14,9 +14,9 @@ use rustix::process::{Pid, Signal, WaitOptions};
 use super::exec::{self, Programs};
 use super::lease::{Due, LeaseWatch};
 use super::program::{self, StartError};
-use super::task_channel::TaskChannel;
-use super::{Failure, Opened, send};
+use super::{Failure, Opened, TaskInput, send};
 use crate::directory::KILLED_STRAGGLERS;
+use crate::os::clock::{in_ns, timespec};
 use crate::os::fence::Fence;
 use crate::os::system::{self, SingleThread};
 use crate::protocol::plan::{
@@ -32,12 +32,12 @@ const STRAGGLER_TIME: Duration = Duration::from_secs(1);
 const STRAGGLER_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// Runs the plan's program. Returns after every descendant is gone and reaped, and the end is reported.
-pub(crate) fn supervise(
+pub(super) fn supervise(
     thread: &SingleThread,
     lease: LeaseWatch<'_>,
     plan: &Plan,
     opened: &Opened,
-    (gateway, task_channel): (Option<Started>, Option<TaskChannel>),
+    (gateway, input): (Option<Started>, TaskInput),
     channel: &OwnedFd,
 ) -> Result<(), Failure> {
     let process = || Failure::at(Stage::Process);
@@ -58,7 +58,7 @@ pub(crate) fn supervise(
         lease,
         programs,
         gateway,
-        task_channel,
+        input,
     };
     watched.watch(&signals, channel)
 }
@@ -75,7 +75,7 @@ struct Watched<'a> {
     programs: Programs<'a>,
     /// The gateway of the task's network, until it ends.
     gateway: Option<Started>,
-    task_channel: Option<TaskChannel>,
+    input: TaskInput,
 }
 
 impl Watched<'_> {
@@ -105,8 +105,15 @@ impl Watched<'_> {
                     (order @ CONTROL_SIGNAL.., _) => self.signal(order - CONTROL_SIGNAL),
                     (CONTROL_EXEC, descriptors) => self.programs.start(descriptors),
                     (CONTROL_SOCKETS, descriptors) => self.programs.send_sockets(&descriptors),
-                    (CONTROL_CONNECTION, pipes) => self.task_channel.iter().for_each(|own| own.pass(&pipes)),
+                    (CONTROL_CONNECTION, pipes) => self.connect(pipes),
                     _ => break,
+                }
+            }
+            if let TaskInput::Feed(feed) = &mut self.input {
+                feed.advance().map_err(Failure::at(Stage::Descendants))?;
+                if feed.is_starved() {
+                    is_killed = true;
+                    break;
                 }
             }
             if spoken.lease
@@ -128,6 +135,9 @@ impl Watched<'_> {
             }
         }
         self.kill_everything().map_err(Failure::at(Stage::Descendants))?;
+        if let TaskInput::Feed(feed) = std::mem::replace(&mut self.input, TaskInput::File) {
+            feed.finish().map_err(Failure::at(Stage::Descendants))?;
+        }
         if is_over {
             send(channel, Report::LeaseEnded);
             return Ok(());
@@ -143,6 +153,14 @@ impl Watched<'_> {
                 send(channel, Report::Ended(status, system::consumed_by_children()));
                 Ok(())
             }
+        }
+    }
+
+    fn connect(&mut self, pipes: Vec<OwnedFd>) {
+        match &mut self.input {
+            TaskInput::File => {}
+            TaskInput::Channel(channel) => channel.pass(&pipes),
+            TaskInput::Feed(feed) => feed.connect(pipes),
         }
     }
 
@@ -242,7 +260,12 @@ impl Watched<'_> {
             waited_for.iter().flatten().map(|descriptor| PollFd::new(*descriptor, PollFlags::IN)).collect();
         // Their results do not count: each turn looks at all programs.
         descriptors.extend(self.programs.sockets().map(|socket| PollFd::new(socket, PollFlags::IN)));
-        match poll(&mut descriptors, None) {
+        let mut timeout = None;
+        if let TaskInput::Feed(feed) = &self.input {
+            descriptors.extend(feed.awaited());
+            timeout = feed.timeout().map(|left| timespec(in_ns(left)));
+        }
+        match poll(&mut descriptors, timeout.as_ref()) {
             Err(Errno::INTR) => return Ok(Spoken::default()),
             result => result?,
         };

@@ -1,7 +1,7 @@
 //! The inputs of an attempt as they were placed, to tell them from the files that the task creates or changes.
 //!
-//! An input with another inode, size, time of modification or executable bit has changed. With the same ones it may have,
-//! too, as after `cp -p`. So it is compared with its digest, unless its stamp is the same and reliable, as
+//! An input with another inode, size, time of modification, executable bit or privacy has changed. With the same ones it may
+//! have, too, as after `cp -p`. So it is compared with its digest, unless its stamp is the same and reliable, as
 //! [`grey_files::Stamp`] defines that. The baseline is a file, because another worker may end the attempt.
 
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant, SystemTime};
 
-use grey_directory::{Blob, LARGE_FILE_BYTES};
+use grey_directory::{Blob, LARGE_FILE_BYTES, is_private_mode};
 use grey_files::FileSystem;
 use grey_proof::{Digest, DigestBuilder};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
@@ -38,7 +38,8 @@ struct Record {
     mark: Word,
     /// The time of a file's last change, in nanoseconds. Other entries have 0, because their mark says everything.
     changed_ns: i64,
-    executable: bool,
+    /// From [`mode_bits`].
+    mode_bits: u8,
     /// The start of a file's digest, if it was computed.
     digest: Option<[u8; 15]>,
 }
@@ -46,17 +47,17 @@ struct Record {
 impl Record {
     fn encode(&self) -> Vec<u8> {
         let digest = self.digest.unwrap_or_default();
-        [&self.mark[..], &self.changed_ns.to_le_bytes(), &[self.executable.into()], &digest].concat()
+        [&self.mark[..], &self.changed_ns.to_le_bytes(), &[self.mode_bits], &digest].concat()
     }
 
     fn decode(bytes: &[u8; 32]) -> Option<Record> {
         let (mark, rest) = bytes.split_first_chunk()?;
         let (changed_ns, rest) = rest.split_first_chunk()?;
-        let (executable, digest) = rest.split_first()?;
+        let (mode_bits, digest) = rest.split_first()?;
         Some(Record {
             mark: *mark,
             changed_ns: i64::from_le_bytes(*changed_ns),
-            executable: *executable == 1,
+            mode_bits: *mode_bits,
             digest: digest.try_into().ok().filter(|digest| *digest != [0; 15]),
         })
     }
@@ -80,8 +81,10 @@ pub(super) fn changed_ns(stat: &Stat) -> i64 {
     stat.st_ctime.saturating_mul(1_000_000_000).saturating_add(stat.st_ctime_nsec as i64)
 }
 
-fn is_executable(stat: &Stat) -> bool {
-    Mode::from_raw_mode(stat.st_mode).contains(Mode::XUSR)
+/// The parts of a mode that travel with a file: 1 if it is executable, and 2 if it is private.
+fn mode_bits(stat: &Stat) -> u8 {
+    u8::from(Mode::from_raw_mode(stat.st_mode).contains(Mode::XUSR))
+        | u8::from(is_private_mode(stat.st_mode)) << 1
 }
 
 /// A baseline while the inputs are placed.
@@ -138,7 +141,7 @@ impl NewBaseline {
             self.large_changed_ns = changed_ns;
         }
         let digest = blob.and_then(|blob| blob.digest.0.first_chunk().copied());
-        let record = Record { mark: mark(path, stat), changed_ns, executable: is_executable(stat), digest };
+        let record = Record { mark: mark(path, stat), changed_ns, mode_bits: mode_bits(stat), digest };
         self.records.extend(record.encode());
     }
 
@@ -165,15 +168,22 @@ impl NewBaseline {
     }
 }
 
-/// The entries of the project that the task has removed, in the order of a walk. Directories end with `/`.
+/// The paths of the project's entries, each followed by a NUL, in the order of a walk. Directories end with `/`.
+pub(crate) fn project_paths(attempt: &AttemptDirectory) -> Vec<u8> {
+    let mut paths = Vec::new();
+    if let Ok(list) = open(attempt.descriptor(), PROJECT_PATHS.as_bytes(), OFlags::empty()) {
+        drop(File::from(list).take(MAX_BYTES).read_to_end(&mut paths));
+    }
+    paths
+}
+
+/// Those of them that the task has removed.
 pub(crate) fn removed_from_project(attempt: &AttemptDirectory) -> Vec<Vec<u8>> {
-    let (top, mut paths) = (attempt.descriptor(), Vec::new());
-    let Ok((list, work)) = open(top, PROJECT_PATHS.as_bytes(), OFlags::empty())
-        .and_then(|list| Ok((list, open(top, WORK.as_bytes(), OFlags::DIRECTORY)?)))
-    else {
+    let paths = project_paths(attempt);
+    if paths.is_empty() {
         return Vec::new();
-    };
-    drop(File::from(list).take(MAX_BYTES).read_to_end(&mut paths));
+    }
+    let Ok(work) = open(attempt.descriptor(), WORK.as_bytes(), OFlags::DIRECTORY) else { return Vec::new() };
     // If something else has replaced a directory above the path, the result has that.
     let mut last: Option<(Vec<u8>, rustix::io::Result<OwnedFd>)> = None;
     let is_gone = |path: &&[u8]| {
@@ -238,7 +248,7 @@ impl Baseline {
             return true;
         }
         let is_stamped = record.changed_ns == changed_ns(&stat);
-        record.executable == is_executable(&stat)
+        record.mode_bits == mode_bits(&stat)
             && match record.digest {
                 Some(_) if is_stamped && (trusts_stamps || record.changed_ns < self.reliable_before_ns) => {
                     true

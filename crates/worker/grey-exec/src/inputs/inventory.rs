@@ -27,6 +27,7 @@ pub(super) enum Placed {
     File {
         blob: Blob,
         executable: bool,
+        is_private: bool,
     },
     /// A symlink, or a file that only an overlay fills. It is never used again.
     Other,

@@ -167,7 +167,8 @@ impl Inputs {
         let mut directories: Vec<_> = directories.map(|directory| (directory, times.next_list())).collect();
         let outputs = execution.spec.options.output_paths.as_deref().unwrap_or_default();
         let environment = &execution.surroundings.layers;
-        if files.is_empty() && directories.is_empty() && outputs.is_empty() && environment.is_empty() {
+        let makes_directories = !outputs.is_empty() || execution.spec.options.output_directories.is_some();
+        if files.is_empty() && directories.is_empty() && !makes_directories && environment.is_empty() {
             return Ok(None);
         }
         if files.len() != execution.inputs.len() {
@@ -191,6 +192,7 @@ impl Inputs {
         let shares = large_bytes >= SHARED_FROM_BYTES && placement.may_mount && self.has_overlays(attempt);
         let mut placer =
             Placer::new((attempt, WORK), placement, blobs, files, wants_outputs(&execution.spec))?;
+        placer.set_private(execution.spec.options.private_inputs.as_deref().unwrap_or_default().into());
         if shares {
             placer.share(Layers::of(&attempt.path), &self.links);
         }
@@ -220,6 +222,12 @@ impl Inputs {
             .iter()
             .filter_map(|path| path.rsplit_once('/'))
             .try_for_each(|(above, _)| placer.directories(above))?;
+        if execution.spec.options.output_directories.is_some() {
+            let optional = execution.spec.options.optional_outputs.iter().flatten();
+            for pattern in execution.spec.outputs.iter().chain(optional) {
+                placer.directories_of_output(pattern)?;
+            }
+        }
         Ok(placer.finish()?.zip(owner).map(|(inventory, owner)| Tree { owner, sketch, inventory }))
     }
 

@@ -1,6 +1,6 @@
-//! The permissions of inputs. Only the executable bit travels with a file, so the rest is as in a usual checkout, and
-//! programs such as `tar` record what they would in a shell. Other users still cannot reach the inputs, because only the
-//! task's user can enter the directory that they are placed in.
+//! The permissions of inputs. A file brings its executable bit, and its task says whether it is private. The rest is as
+//! in a usual checkout, so that programs such as `tar` record what they would in a shell. Other users still cannot reach
+//! the inputs, because only the task's user can enter the directory that they are placed in.
 
 use std::os::fd::OwnedFd;
 
@@ -11,7 +11,8 @@ const DIRECTORY_MODE: Mode = Mode::from_raw_mode(0o755);
 /// The number of bytes at the start of a file that decide its mode.
 pub(super) const HEAD_BYTES: usize = 64;
 
-/// Whether programs such as `ssh` and `psql` would refuse the file if others could read it.
+/// Whether programs such as `ssh` and `psql` would refuse the file if others could read it. No list of private paths
+/// has such a file if it comes from another task, a bucket or Windows.
 fn is_credential(path: &[u8], head: &[u8]) -> bool {
     let first_line = head.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii();
     first_line.ends_with(b" PRIVATE KEY-----") || path.ends_with(b"netrc") || path.ends_with(b"pgpass")
@@ -20,6 +21,10 @@ fn is_credential(path: &[u8], head: &[u8]) -> bool {
 pub(super) fn file_mode(path: &[u8], executable: bool, head: &[u8]) -> Mode {
     let usual = Mode::from_raw_mode(if executable { 0o755 } else { 0o644 });
     if is_credential(path, head) { usual & Mode::RWXU } else { usual }
+}
+
+pub(super) fn directory_mode(is_private: bool) -> Mode {
+    if is_private { Mode::RWXU } else { DIRECTORY_MODE }
 }
 
 /// Gives an entry to the task's user, if it has one.

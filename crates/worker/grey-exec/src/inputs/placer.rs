@@ -10,8 +10,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use grey_core::{IN_PLACE, InputDirectory, InputFile};
-use grey_directory::{Blob, Entry, Kind, LARGE_FILE_BYTES};
+use grey_directory::{Blob, Entry, Kind, LARGE_FILE_BYTES, PrivatePaths};
 use grey_image_manifest::layer::ENVIRONMENT_VARIABLE;
+use grey_io::pattern::{expand_braces, literal};
 use grey_proof::{DIRECTORY_MARK, Digest};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Stat, Uid};
 use rustix::io::Errno;
@@ -19,7 +20,7 @@ use rustix::io::Errno;
 use super::baseline::NewBaseline;
 use super::inventory::{Inventory, Placed};
 use super::kept::{MAX_MEMORY_BYTES, is_worth_keeping};
-use super::modes::{HEAD_BYTES, create_directory, file_mode, hand_over};
+use super::modes::{HEAD_BYTES, create_directory, directory_mode, file_mode, hand_over};
 use super::overlay::{Layers, Links};
 use super::stored::StoredBlobs;
 use super::times::{TOUCHED, in_ns, modified_at};
@@ -62,6 +63,7 @@ pub(super) struct Placer<'a> {
     /// The place of shared files; `None` if all are copied.
     layers: Option<(Layers, &'a Links)>,
     listed: BTreeMap<&'a [u8], Digest>,
+    private: PrivatePaths,
     baseline: NewBaseline,
     /// A directory of the project that another input has replaced, with its final `/`.
     replaced: Option<Vec<u8>>,
@@ -99,12 +101,17 @@ impl<'a> Placer<'a> {
             blobs,
             layers: None,
             listed: listed.iter().map(|file| (file.path.as_bytes(), file.blob.digest)).collect(),
+            private: PrivatePaths::default(),
             baseline: NewBaseline::new(has_outputs),
             replaced: None,
             directory_times: Vec::new(),
             unclaimed: Inventory::default(),
             inventory: None,
         })
+    }
+
+    pub(super) fn set_private(&mut self, paths: PrivatePaths) {
+        self.private = paths;
     }
 
     /// Lets an overlay show large files.
@@ -261,6 +268,22 @@ impl<'a> Placer<'a> {
         Ok(())
     }
 
+    /// Creates the directories above a pattern of outputs, up to its first wildcard. An input in their way stays.
+    pub(super) fn directories_of_output(&mut self, pattern: &str) -> Result<(), NotPlaced> {
+        for word in expand_braces(pattern).unwrap_or_default() {
+            let Some((above, _)) = word.trim_end_matches('/').rsplit_once('/') else { continue };
+            let names = above.split('/').filter(|name| !matches!(*name, "" | "."));
+            // A pattern can spell `..` with escapes.
+            let names =
+                Vec::from_iter(names.map_while(literal).take_while(|name| !matches!(&**name, "." | "..")));
+            match self.directories(&names.join("/")) {
+                Err(NotPlaced::Refused(_)) => {}
+                placed => placed?,
+            }
+        }
+        Ok(())
+    }
+
     /// Creates a directory, unless it is there.
     fn directory(&mut self, path: &[u8]) -> rustix::io::Result<()> {
         let placed = match self.unclaimed.claim(&self.root, path, Placed::Directory)? {
@@ -269,8 +292,15 @@ impl<'a> Placer<'a> {
         };
         match placed {
             Err(Errno::EXIST) if FileType::from_raw_mode(self.stat(path)?.st_mode).is_dir() => Ok(()),
-            placed => {
-                placed.and_then(|()| self.stat(path)).map(|stat| self.note(path, Placed::Directory, &stat))
+            Err(error) => Err(error),
+            Ok(()) => {
+                let stat = self.stat(path)?;
+                let mode = directory_mode(self.private.has(path));
+                if Mode::from_raw_mode(stat.st_mode) != mode {
+                    rustix::fs::chmodat(&self.root, path, mode, AtFlags::empty())?;
+                }
+                self.note(path, Placed::Directory, &stat);
+                Ok(())
             }
         }
     }
@@ -312,7 +342,8 @@ impl<'a> Placer<'a> {
             return Err(NotPlaced::Stopped);
         }
         let time_ns = time_ns.unwrap_or_else(|| in_ns(self.baseline.time()));
-        let mut placed = Placed::File { blob, executable };
+        let is_private = self.private.has(path);
+        let mut placed = Placed::File { blob, executable, is_private };
         let stat = if self.unclaimed.claim(&self.root, path, placed).map_err(io::Error::from)? {
             // All its times are then those of a new copy, so none tells whether the last task has read it.
             self.set_time(path, time_ns).and_then(|()| self.stat(path))
@@ -335,7 +366,7 @@ impl<'a> Placer<'a> {
                 }
                 Content::Copied(source) => io::copy(&mut File::open(source)?, &mut file).map(drop)?,
             }
-            self.set_attributes(&file, mode, time_ns)
+            self.set_attributes(&file, if is_private { mode & Mode::RWXU } else { mode }, time_ns)
         };
         let stat = stat.map_err(io::Error::from)?;
         self.baseline.add_file(path, &stat, blob);

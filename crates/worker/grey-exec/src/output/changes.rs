@@ -11,7 +11,7 @@ use rustix::fs::AtFlags;
 use super::places::Place;
 
 /// A path and the directories above it.
-fn with_ancestors(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn with_ancestors(path: &[u8]) -> impl Iterator<Item = &[u8]> {
     let ends = (1..=path.len()).filter(|end| matches!(path.get(*end), None | Some(b'/')));
     ends.filter_map(|end| path.get(..end))
 }

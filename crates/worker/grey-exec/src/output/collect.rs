@@ -43,6 +43,7 @@ pub(crate) struct Collected {
     /// Whether a file is left out because the output limit has no room for it.
     pub(crate) is_over_limit: bool,
     pub(crate) changes: Option<Vec<u8>>,
+    pub(crate) private: Option<Box<[String]>>,
 }
 
 /// A match at its path in the result.
@@ -228,6 +229,7 @@ pub(crate) fn collect(
     let missing = missing.or(lost.map(|(why, _)| why.clone()));
     let removed = removed(directory, spec);
     let changes = super::changes::list(spec, &places, &removed, chosen.iter().map(|one| one.path));
+    let private = super::private::list(directory, spec, &places, chosen.iter().map(|one| one.path));
     let notes = [
         (NoteKind::FilesRemoved, named_removals(&removed)),
         (NoteKind::NewFilesDropped, dropped),
@@ -237,7 +239,7 @@ pub(crate) fn collect(
     left_out.extend(hidden(directory, spec, &chosen, clashes, &new));
     left_out.extend(written_outside(directory).map(|why| (why, Vec::new())));
     left_out.splice(..0, lost_with_checkpoint(directory).map(|why| (why, Vec::new())));
-    Ok(Collected { files, missing, left_out: summary(&left_out), dropped, is_over_limit, changes })
+    Ok(Collected { files, missing, left_out: summary(&left_out), dropped, is_over_limit, changes, private })
 }
 
 fn summary(left_out: &[(String, Vec<usize>)]) -> Option<(NoteKind, String)> {

@@ -21,6 +21,7 @@ use grey_io::pattern::OutOfBudget;
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
+use crate::directory::stable::known_paths;
 use crate::directory::{AttemptDirectory, OPEN_DIRECTORY};
 use crate::inputs::overlay::Layers;
 use crate::reading::{digest_of, open, open_with, read_link};
@@ -52,7 +53,7 @@ impl From<OutOfBudget> for Refusal {
 /// The directory in which files are taken.
 pub(crate) struct Base<'a> {
     pub(crate) root: BorrowedFd<'a>,
-    /// Its absolute path, as the task knows it.
+    /// Its absolute path.
     pub(crate) path: PathBuf,
     /// How many names each file has below it, by inode.
     pub(crate) names: &'a BTreeMap<u64, u64>,
@@ -109,7 +110,10 @@ fn follow(base: &Base<'_>, path: &[u8]) -> Option<(OwnedFd, PathBuf)> {
     let target = read_link(base.root, path).ok()?;
     let target = Path::new(std::ffi::OsStr::from_bytes(target.as_bytes()));
     // An absolute link can begin with the value of `GREY_OUT`.
-    let start = target.strip_prefix(&base.path).map_or(path, |below| below.as_os_str().as_bytes());
+    let attempt = &base.copies.0.path;
+    let name = base.path.strip_prefix(attempt).ok()?;
+    let below = known_paths(attempt).into_iter().find_map(|known| target.strip_prefix(known.join(name)).ok());
+    let start = below.map_or(path, |below| below.as_os_str().as_bytes());
     let opened = open_with(base.root, start, OFlags::empty(), ResolveFlags::empty()).ok()?;
     // The worker reads a large file again by its path, and must not follow a link then.
     let real = real_path(opened.as_fd())?;

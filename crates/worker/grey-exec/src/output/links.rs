@@ -7,6 +7,7 @@ use grey_directory::link_stays_inside;
 use rustix::fs::{FileType, OFlags, ResolveFlags};
 
 use super::places::{Place, has_project, keeps_changes};
+use crate::directory::stable::known_paths;
 use crate::directory::{AttemptDirectory, OUT, WORK};
 use crate::reading::{open_with, read_link};
 
@@ -34,8 +35,12 @@ pub(super) fn kept_target(
     if spec.options.output_paths.is_some() {
         return (link_stays_inside(path, &target) || is_movable(directory, path, &target)).then_some(target);
     }
-    let within = |place| relative(directory.path.join(place).as_os_str().as_encoded_bytes(), path, &target);
-    let moved = [WORK, OUT].into_iter().filter(|_| returns_project(spec)).find_map(within);
+    let mut moved = None;
+    if returns_project(spec) {
+        let tops =
+            known_paths(&directory.path).into_iter().flat_map(|known| [known.join(WORK), known.join(OUT)]);
+        moved = tops.into_iter().find_map(|top| relative(top.as_os_str().as_encoded_bytes(), path, &target));
+    }
     Some(moved.unwrap_or(target)).filter(|target| link_stays_inside(path, target))
 }
 
@@ -70,7 +75,8 @@ pub(super) fn needs_directory(
 /// its text is kept, and it is never followed.
 fn is_movable(directory: &AttemptDirectory, path: &[u8], target: &[u8]) -> bool {
     if target.starts_with(b"/") {
-        return relative(directory.path.as_os_str().as_encoded_bytes(), path, target).is_none();
+        let known = known_paths(&directory.path);
+        return known.iter().all(|top| relative(top.as_os_str().as_encoded_bytes(), path, target).is_none());
     }
     let depth = path.split(|byte| *byte == b'/').skip(1).count();
     let step = |depth: usize, name: &[u8]| match name {

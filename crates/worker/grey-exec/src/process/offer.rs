@@ -98,6 +98,7 @@ pub(super) fn abilities(
         Ability::Internet => matches!(internet.get(), Some(Ok(()))),
         Ability::Trees => matches!(images.get(), Some(Ok(()))),
         Ability::Limits => limits.is_ok(),
+        Ability::OfferedInput => shim_client.takes_new_plans(),
         _ => true,
     };
     let not_full = confiner.get().and_then(|confiner| confiner.as_ref().err());

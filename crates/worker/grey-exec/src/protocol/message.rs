@@ -169,7 +169,8 @@ const INTERRUPT_TAG: u8 = b'I';
 
 /// Listed by a shim whose guards also watch the files of the distribution, at every isolation level.
 pub(crate) const WATCH_ALL_TAG: u8 = b'z';
-/// Listed by a shim whose guards separate tasks, and hold them to a network rule below the level `full`.
+/// Listed by a shim whose guards separate tasks, hold them to a network rule below the level `full`, feed them offered
+/// input, and give them a stable path.
 pub(crate) const SEPARATION_TAG: u8 = b'b';
 
 /// The tags that every shim since 0.5.0 lists. Capital letters are messages, and the others are parts of a plan.

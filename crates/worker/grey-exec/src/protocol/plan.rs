@@ -6,9 +6,9 @@
 
 use core::fmt;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use grey_core::UnixUser;
+use grey_core::{OfferedInput, UnixUser};
 use rustix::mount::MountPropagationFlags;
 
 use crate::cgroup::{Caps, Counters, Group};
@@ -54,6 +54,12 @@ const SEPARATION_MARK: [u8; 4] = [0xed; 4];
 const OWN_FILES_MARK: [u8; 4] = [0xec; 4];
 /// Precedes the network of a plan below the level `full`, before [`OWN_FILES_MARK`].
 const OWN_NETWORK_MARK: [u8; 4] = [0xeb; 4];
+/// Precedes the stable path of a plan, before [`OWN_NETWORK_MARK`].
+const STABLE_PATH_MARK: [u8; 4] = [0xea; 4];
+/// Precedes the offered input of a plan, before [`STABLE_PATH_MARK`].
+const OFFERED_INPUT_MARK: [u8; 4] = [0xe9; 4];
+/// Precedes the absent files of a plan, before [`OFFERED_INPUT_MARK`].
+const ABSENT_FILES_MARK: [u8; 4] = [0xe8; 4];
 /// With the number of a signal added, asks a guard whose task runs to send it to the main process.
 pub(crate) const CONTROL_SIGNAL: u8 = 0x80;
 /// Asks a guard whose task runs for another program inside of the attempt, with its descriptors.
@@ -174,8 +180,14 @@ pub(crate) struct Plan {
     pub(crate) command: Vec<Vec<u8>>,
     /// The whole environment, each `NAME=value`.
     pub(crate) environment: Vec<Vec<u8>>,
-    /// Whether a task below the level `full` has a network namespace, with [`Plan::network`] as its way out. Shims that do
-    /// not list [`crate::protocol::message::SEPARATION_TAG`] refuse this field and the next 2.
+    /// The paths in [`Plan::work`] that a watched task must not look for. Shims that do not list
+    /// [`crate::protocol::message::SEPARATION_TAG`] refuse this field and the next 5.
+    pub(crate) absent_files: Vec<PathBuf>,
+    /// With it, standard input is a pipe from the guard.
+    pub(crate) offered_input: Option<OfferedInput>,
+    /// A second path of the attempt's directory, by which the task knows it.
+    pub(crate) stable_path: Option<PathBuf>,
+    /// Whether a task below the level `full` has a network namespace, with [`Plan::network`] as its way out.
     pub(crate) has_own_network: bool,
     pub(crate) own_files: Vec<OwnFile>,
     pub(crate) separation: Option<Separation>,
@@ -215,54 +227,7 @@ impl Plan {
             put_length(&mut bytes, list.len());
             list.iter().for_each(|item| put(&mut bytes, item));
         }
-        if self.has_own_network {
-            bytes.extend_from_slice(&OWN_NETWORK_MARK);
-            put_length(&mut bytes, self.network.iter().len());
-            self.network.iter().for_each(|network| network.encode(&mut bytes));
-        }
-        if !self.own_files.is_empty() {
-            bytes.extend_from_slice(&OWN_FILES_MARK);
-            put_length(&mut bytes, self.own_files.len());
-            for file in &self.own_files {
-                put(&mut bytes, file.path.as_os_str().as_bytes());
-                put(&mut bytes, &file.content);
-            }
-        }
-        if let Some(separation) = &self.separation {
-            bytes.extend_from_slice(&SEPARATION_MARK);
-            separation.encode(&mut bytes);
-        }
-        if let Some(allotment) = &self.allotment {
-            bytes.extend_from_slice(&ALLOTMENT_MARK);
-            allotment.encode(&mut bytes);
-        }
-        if let Some(login) = &self.login {
-            bytes.extend_from_slice(&LOGIN_MARK);
-            login.encode(&mut bytes);
-        }
-        if !self.layers.is_empty() {
-            bytes.extend_from_slice(&LAYERS_MARK);
-            put_length(&mut bytes, self.layers.len());
-            self.layers.iter().for_each(|layer| put(&mut bytes, layer.as_os_str().as_bytes()));
-        }
-        if self.has_channel {
-            bytes.extend_from_slice(&CHANNEL_MARK);
-        }
-        if self.is_watched {
-            bytes.extend_from_slice(&WATCH_MARK);
-        }
-        if let Some(workdir) = &self.workdir {
-            bytes.extend_from_slice(&WORKDIR_MARK);
-            put(&mut bytes, workdir.as_os_str().as_bytes());
-        }
-        if !self.secrets.is_empty() {
-            bytes.extend_from_slice(&SECRETS_MARK);
-            put_length(&mut bytes, self.secrets.len());
-            for secret in &self.secrets {
-                put(&mut bytes, secret.name.as_bytes());
-                put(&mut bytes, &secret.value);
-            }
-        }
+        self.encode_marked_parts(&mut bytes);
         if let Some(resource_caps) = &self.resource_caps {
             resource_caps.encode(&mut bytes);
             if let Some(confinement) = &self.confinement {
@@ -277,6 +242,72 @@ impl Plan {
         bytes
     }
 
+    fn encode_marked_parts(&self, bytes: &mut Vec<u8>) {
+        if !self.absent_files.is_empty() {
+            bytes.extend_from_slice(&ABSENT_FILES_MARK);
+            put_length(bytes, self.absent_files.len());
+            for path in &self.absent_files {
+                put(bytes, path.as_os_str().as_bytes());
+            }
+        }
+        if let Some(offered) = self.offered_input {
+            bytes.extend_from_slice(&OFFERED_INPUT_MARK);
+            bytes.push(u8::from(offered == OfferedInput::Streamed));
+        }
+        if let Some(path) = &self.stable_path {
+            bytes.extend_from_slice(&STABLE_PATH_MARK);
+            put(bytes, path.as_os_str().as_bytes());
+        }
+        if self.has_own_network {
+            bytes.extend_from_slice(&OWN_NETWORK_MARK);
+            put_length(bytes, self.network.iter().len());
+            self.network.iter().for_each(|network| network.encode(bytes));
+        }
+        if !self.own_files.is_empty() {
+            bytes.extend_from_slice(&OWN_FILES_MARK);
+            put_length(bytes, self.own_files.len());
+            for file in &self.own_files {
+                put(bytes, file.path.as_os_str().as_bytes());
+                put(bytes, &file.content);
+            }
+        }
+        if let Some(separation) = &self.separation {
+            bytes.extend_from_slice(&SEPARATION_MARK);
+            separation.encode(bytes);
+        }
+        if let Some(allotment) = &self.allotment {
+            bytes.extend_from_slice(&ALLOTMENT_MARK);
+            allotment.encode(bytes);
+        }
+        if let Some(login) = &self.login {
+            bytes.extend_from_slice(&LOGIN_MARK);
+            login.encode(bytes);
+        }
+        if !self.layers.is_empty() {
+            bytes.extend_from_slice(&LAYERS_MARK);
+            put_length(bytes, self.layers.len());
+            self.layers.iter().for_each(|layer| put(bytes, layer.as_os_str().as_bytes()));
+        }
+        if self.has_channel {
+            bytes.extend_from_slice(&CHANNEL_MARK);
+        }
+        if self.is_watched {
+            bytes.extend_from_slice(&WATCH_MARK);
+        }
+        if let Some(workdir) = &self.workdir {
+            bytes.extend_from_slice(&WORKDIR_MARK);
+            put(bytes, workdir.as_os_str().as_bytes());
+        }
+        if !self.secrets.is_empty() {
+            bytes.extend_from_slice(&SECRETS_MARK);
+            put_length(bytes, self.secrets.len());
+            for secret in &self.secrets {
+                put(bytes, secret.name.as_bytes());
+                put(bytes, &secret.value);
+            }
+        }
+    }
+
     /// Reads a plan without its length; `None` if it is invalid.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Plan> {
         let mut rest = bytes;
@@ -287,6 +318,13 @@ impl Plan {
         take_list(&mut rest, |_| None::<()>)?;
         let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
+        let absent_files = take_marked_list(&mut rest, ABSENT_FILES_MARK, |rest| take(rest).map(path))?;
+        let offered_input = take_marked(&mut rest, OFFERED_INPUT_MARK, |rest| match take_byte(rest)? {
+            0 => Some(OfferedInput::Withheld),
+            1 => Some(OfferedInput::Streamed),
+            _ => None,
+        })?;
+        let stable_path = take_marked(&mut rest, STABLE_PATH_MARK, |rest| take(rest).map(path))?;
         let own_network = take_marked(&mut rest, OWN_NETWORK_MARK, |rest| {
             let mut ways_out = take_list(rest, Network::decode)?;
             (ways_out.len() <= 1).then(|| ways_out.pop())
@@ -322,6 +360,9 @@ impl Plan {
             stdin,
             command,
             environment,
+            absent_files,
+            offered_input,
+            stable_path,
             has_own_network,
             own_files,
             separation,
@@ -377,6 +418,7 @@ impl Plan {
     /// The paths beside its directory at which the task finds only what Grey has given it.
     pub(crate) fn given_paths(&self) -> Vec<PathBuf> {
         let mut given = self.layers.clone();
+        given.extend(self.stable_path.clone());
         given.extend(self.login.iter().flat_map(|login| login.closed.clone()));
         given.extend(self.separation.iter().flat_map(Separation::covered));
         given.extend(self.own_files.iter().map(|file| file.path.clone()));
@@ -389,9 +431,14 @@ impl Plan {
         if self.login.is_some() { MountPropagationFlags::DOWNSTREAM } else { MountPropagationFlags::PRIVATE }
     }
 
-    /// The attempt's working directory, which has its input files.
+    /// The attempt's directory, as the task knows it.
+    pub(crate) fn known_path(&self) -> &Path {
+        self.stable_path.as_deref().unwrap_or(&self.directory)
+    }
+
+    /// The attempt's working directory, which has its input files, as the task knows it.
     pub(crate) fn work(&self) -> PathBuf {
-        self.directory.join(crate::directory::WORK)
+        self.known_path().join(crate::directory::WORK)
     }
 
     /// The path of a name in the attempt's directory, for a guard whose fence is complete. In a private root, the guard
@@ -571,6 +618,9 @@ mod tests {
 
     fn plan() -> Plan {
         Plan {
+            absent_files: Vec::new(),
+            offered_input: None,
+            stable_path: None,
             has_own_network: false,
             own_files: Vec::new(),
             separation: None,
@@ -652,6 +702,9 @@ mod tests {
         }
         let limited = Plan {
             resource_caps: Some(ResourceCaps::default()),
+            absent_files: vec!["data".into()],
+            offered_input: Some(OfferedInput::Streamed),
+            stable_path: Some("/srv/t".into()),
             layers: vec!["/trees/1".into()],
             is_watched: true,
             has_channel: true,

@@ -163,7 +163,7 @@ fn uses(notes: Vec<Note>) -> (BTreeMap<Vec<u8>, Used>, Option<String>) {
         Note::Path { path, access, .. } => {
             Some(as_path(path).ancestors().skip(usize::from(!access.has(Access::LIST))))
         }
-        Note::Incomplete(_) => None,
+        Note::Incomplete(_) | Note::UsesTimes | Note::Missed(_) => None,
     });
     let entered: HashSet<&OsStr> = noted.flatten().map(Path::as_os_str).collect();
     let mut paths = BTreeMap::<_, Used>::new();
@@ -171,6 +171,7 @@ fn uses(notes: Vec<Note>) -> (BTreeMap<Vec<u8>, Used>, Option<String>) {
         let (path, mut access, mut then, then_stamp) = match note {
             Note::Path { path, access, state, stamp } => (path, *access, state.clone(), *stamp),
             Note::Incomplete(reason) => return (paths, Some(reason.clone())),
+            Note::UsesTimes | Note::Missed(_) => continue,
         };
         // Programs call `stat` on the directories that they use, whose times change with any file in them. The times of
         // other ones count, as in the search for the newest directory.

@@ -6,6 +6,7 @@
 //! all three look at paths with that user's rights.
 
 mod calls;
+pub(crate) mod input_use;
 mod inspector;
 mod interpreter;
 mod notes;

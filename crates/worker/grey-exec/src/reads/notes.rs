@@ -24,6 +24,10 @@ pub(super) enum Note {
     Path { path: Vec<u8>, access: Access, state: State, stamp: Option<u64> },
     /// The reason why the notes lack paths.
     Incomplete(String),
+    /// The task has used a program or a file of `make`, Snakemake or ninja.
+    UsesTimes,
+    /// The task has looked for one of its absent files, with this path in its working directory.
+    Missed(Vec<u8>),
 }
 
 pub(super) struct Notes {

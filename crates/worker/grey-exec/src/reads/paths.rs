@@ -1,11 +1,13 @@
 //! Resolves a task's paths as the kernel does, and notes the parts of them that lie outside of its directory.
 
 use std::collections::HashMap;
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::Path;
 
 use rustix::process::Pid;
 
 use super::notes::{Note, Notes};
+use crate::protocol::plan::Plan;
 use grey_machine::reads::state::{Access, PYTHON_CACHE, State, as_path, short};
 use grey_machine::reads::zones::{Zone, is_within};
 use grey_machine::reads::{MAX_PATHS, shown};
@@ -49,19 +51,57 @@ struct Known {
 pub(super) struct Paths {
     /// The real paths of the attempt's directory and of its environment. The cache key covers their files.
     own: Vec<Vec<u8>>,
+    /// The path by which the task knows the attempt's directory.
+    attempt: Vec<u8>,
     /// Whether the task has the isolation level `full`.
     pub(super) is_full: bool,
     known: HashMap<Vec<u8>, Known>,
+    /// The absent files that the task has not used yet, by their absolute paths.
+    absent: HashMap<Vec<u8>, Vec<u8>>,
+    uses_times: bool,
     pub(super) notes: Notes,
 }
 
 impl Paths {
-    pub(super) fn new(own: Vec<Vec<u8>>, is_full: bool, notes: Notes) -> Paths {
-        Paths { own, is_full, known: HashMap::new(), notes }
+    pub(super) fn new(own: Vec<Vec<u8>>, plan: &Plan, notes: Notes) -> Paths {
+        let bytes = |path: &Path| path.as_os_str().as_bytes().to_vec();
+        let absent =
+            plan.absent_files.iter().map(|path| (bytes(&plan.work().join(path)), bytes(path))).collect();
+        let is_full = plan.confinement.is_some();
+        Paths {
+            own,
+            attempt: bytes(plan.known_path()),
+            is_full,
+            known: HashMap::new(),
+            absent,
+            uses_times: false,
+            notes,
+        }
+    }
+
+    /// Notes that the result may depend on the times of the inputs.
+    pub(super) fn note_use_of_times(&mut self) {
+        if !std::mem::replace(&mut self.uses_times, true) {
+            self.notes.add(&Note::UsesTimes);
+        }
+    }
+
+    /// Notes a look for an absent file. A task that writes it first does not need the user's.
+    fn note_if_absent(&mut self, path: &[u8], access: Access) {
+        if !self.absent.is_empty()
+            && let Some(relative) = self.absent.remove(path)
+            && !access.has(Access::WRITE)
+        {
+            self.notes.add(&Note::Missed(relative));
+        }
     }
 
     pub(super) fn is_own(&self, path: &[u8]) -> bool {
         self.own.iter().any(|own| is_within(path, own))
+    }
+
+    pub(super) fn is_in_attempt(&self, path: &[u8]) -> bool {
+        is_within(path, &self.attempt)
     }
 
     fn zone(&self, path: &[u8]) -> Zone {
@@ -150,6 +190,7 @@ impl Paths {
                         real.extend_from_slice(name);
                     }
                 }
+                self.note_if_absent(&real, if rest.is_none() { access } else { Access::EXISTS });
                 let outside = if ignored_from.is_none() { self.step(&real) } else { None };
                 // `/dev/shm` is watched again.
                 if outside.is_none() && real != b"/dev" {

@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+use grey_directory::{is_build_file, is_build_program};
 use rustix::process::{PTracer, Pid};
 
 use super::calls::{self, Action, Follows, Operand};
@@ -87,7 +88,6 @@ fn identity_of(plan: &Plan) -> Option<Identity> {
 
 fn trace(socket: UnixStream, plan: &Plan) {
     let directory = &plan.directory;
-    let is_full = plan.confinement.is_some();
     let own = match attach(socket, directory) {
         Ok(own) => own,
         Err(error) => {
@@ -102,7 +102,7 @@ fn trace(socket: UnixStream, plan: &Plan) {
         if let Some(Err(error)) = identity_of(plan).map(|identity| identity.become_tracer()) {
             notes.give_up(format!("its worker cannot watch it with the rights of its user: {error}"));
         }
-        Paths::new(own.clone(), is_full, notes)
+        Paths::new(own.clone(), plan, notes)
     };
     let mut paths = None;
     let mut sockets = OwnSockets::default();
@@ -220,6 +220,14 @@ impl Stopped {
             Action::Executes => (Access::READ, true),
         };
         let mut real = paths.visit(self.process, self.absolute(descriptor, path)?, access, follows);
+        if let Some(real) = &real {
+            // Python reads the Makefile of its own build, which says nothing about the inputs.
+            let reads_build_file =
+                access.has(Access::READ) && is_build_file(real) && paths.is_in_attempt(real);
+            if reads_build_file || (matches!(action, Action::Executes) && is_build_program(real)) {
+                paths.note_use_of_times();
+            }
+        }
         if matches!(action, Action::Executes) {
             for _ in 0..MAX_INTERPRETERS {
                 let Some(next) = real.as_deref().and_then(interpreter::of) else { break };

@@ -31,6 +31,7 @@ const PARENT: &str = "parent";
 pub(crate) fn enter(
     thread: &SingleThread,
     directory: &Path,
+    stable_path: Option<&Path>,
     confinement: &Confinement,
     prepared: &NamespaceFile,
     groups: &[GroupView<'_>],
@@ -68,6 +69,9 @@ pub(crate) fn enter(
         memory.show(PARENT, parent, PLAIN | READ_ONLY)?;
         attach(&own, CWD, directory)?;
         attach(&copy(own.as_fd(), Path::new(TEMPORARY))?, CWD, Path::new(TEMPORARY_FILES))?;
+    }
+    if let Some(path) = stable_path {
+        attach(&copy(own.as_fd(), Path::new("."))?, CWD, path)?;
     }
     add_processes()?;
     for (mount, place) in groups {

@@ -29,6 +29,7 @@ use super::image_root::{ImageRoot, placed};
 use super::spec::{Confinement, Entry, EntryContent};
 use super::surroundings::Shared;
 use crate::directory::TEMPORARY;
+use crate::directory::stable::COMMON_PLACE;
 use crate::os::system::{self, SingleThread};
 
 /// The most files in memory.
@@ -66,16 +67,17 @@ pub(crate) const PLAIN: u64 =
 pub(crate) const READ_ONLY: u64 = MountAttrFlags::MOUNT_ATTR_RDONLY.bits() as u64;
 
 /// Moves this process into namespaces and a root file system of their own. `directory` is the attempt's directory,
-/// which keeps its path. `propagation` applies to the writable directories that the task shares.
+/// which keeps its path, and also gets `stable_path`. `propagation` applies to the writable directories that the task shares.
 pub(crate) fn enter(
     thread: &SingleThread,
     directory: &Path,
+    stable_path: Option<&Path>,
     confinement: &Confinement,
     groups: &[GroupView<'_>],
     propagation: MountPropagationFlags,
 ) -> io::Result<()> {
     if let Some(prepared) = confinement.prepared() {
-        return copied_root::enter(thread, directory, confinement, prepared, groups);
+        return copied_root::enter(thread, directory, stable_path, confinement, prepared, groups);
     }
     system::unshare(thread, UnshareFlags::NEWNS | UnshareFlags::NEWIPC)?;
     // Without this, the mounts would appear on the machine.
@@ -102,6 +104,9 @@ pub(crate) fn enter(
         root.show(&directory.join(TEMPORARY), large, PLAIN)?;
     }
     root.show(directory, directory, PLAIN)?;
+    if let Some(path) = stable_path {
+        root.show(directory, path, PLAIN)?;
+    }
     root.become_root()
 }
 
@@ -114,7 +119,9 @@ pub(crate) fn prepare(entries: &[Entry], own_files: &[&str], work_dir: &Path) ->
     entries.iter().try_for_each(|entry| root.add(entry))?;
     root.add_devices()?;
     own_files.iter().try_for_each(|path| root.file(Path::new(path), b""))?;
-    for place in [SHARED_MEMORY, TEMPORARY_FILES, PROCESSES].into_iter().chain(PLACES.map(|(place, _)| place))
+    for place in [SHARED_MEMORY, TEMPORARY_FILES, PROCESSES, COMMON_PLACE]
+        .into_iter()
+        .chain(PLACES.map(|(place, _)| place))
     {
         root.add_directory(Path::new(place), 0o755)?;
     }

@@ -114,8 +114,8 @@ impl ShimClient {
         Ok((shim_client, found))
     }
 
-    /// Whether the shim's guards separate tasks. Those of 0.5.0 do not.
-    pub(crate) fn takes_separations(&self) -> bool {
+    /// Whether the shim's guards know the parts of a plan that those of 0.5.0 refuse, such as a separation.
+    pub(crate) fn takes_new_plans(&self) -> bool {
         self.added_tags().contains(&SEPARATION_TAG)
     }
 

@@ -70,7 +70,7 @@ Examples:
   grey run --in data.csv --in scripts -- python3 scripts/clean.py data.csv
   grey run --in s3://bucket/data.csv -- wc -l data.csv
   grey run --image python:3.12-slim -- python3 -c 'print(1)'
-  sort names | grey run --stdin - -- uniq -c
+  sort names | grey run uniq -c
   grey run --secret DB_PASSWORD -- ./migrate
   grey run --after j12 -- ./publish
   grey run --env LEVEL=9 --proof proof.json -- sh -c 'echo $LEVEL'
@@ -78,7 +78,8 @@ Examples:
   grey run --print-task-file --cpu 2 -- make >job.toml
 
 In a Git work tree, the task gets the project, and its changes come back. It gets those variables of your shell that the
-command or its source files mention, and settings such as LANG and TZ.
+command or its source files mention, settings such as LANG and TZ, and as much of a file or pipe on standard input as
+it reads.
 
 stdout and stderr appear while the task runs. If the task is repeated because its worker was lost or it failed,
 output that was already printed is skipped. If the new output differs, a terminal shows it after a notice. With a

@@ -73,6 +73,7 @@ pub fn attach(arguments: &AttachArguments, target: &Target, output: &Output) -> 
             client,
             task: &task,
             asked: None,
+            input: None,
             has_terminal,
             on_signal: OnSignal::Detach,
             wishes: &wishes,

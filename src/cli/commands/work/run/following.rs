@@ -12,6 +12,8 @@ use grey_client::error::{Error, INTERRUPTED};
 use grey_client::inside::forwarding::Forwarding;
 use grey_client::results::landing::CONFLICT;
 use grey_client::run::ending::{end, final_result};
+use grey_client::run::input_source::InputSource;
+use grey_client::run::input_stream::feed;
 use grey_client::run::record::{Record, Wishes};
 use grey_client::system::runtime;
 use grey_client::waiting::task::{OnSignal, wait};
@@ -37,6 +39,8 @@ pub struct Following<'a> {
     pub task: &'a str,
     /// The request, if this command has submitted it.
     pub asked: Option<&'a TaskRequest>,
+    /// The standard input of this command, if the task gets it.
+    pub input: Option<InputSource>,
     pub has_terminal: bool,
     pub on_signal: OnSignal,
     pub wishes: &'a Wishes,
@@ -47,7 +51,8 @@ pub struct Following<'a> {
 impl Following<'_> {
     /// Returns the exit status of the command.
     pub async fn until_end(self, ports: Forwarding, mut stops: StopSignals) -> Result<u8, Error> {
-        let Following { client, task, asked, has_terminal, on_signal, wishes, record, output } = self;
+        let Following { client, task, asked, mut input, has_terminal, on_signal, wishes, record, output } =
+            self;
         let mut live = LiveOutput::new(client, task, wishes.view.resumes, output);
         ports.announce(task, output);
         let ended = async {
@@ -61,8 +66,15 @@ impl Following<'_> {
             }
         };
         let silent = Output::new(Format::Table, true);
+        let feeding = async {
+            match &mut input {
+                Some(source) => feed(client, task, source, output, &silent).await,
+                None => core::future::pending().await,
+            }
+        };
         let status = tokio::select! {
             status = ended => status,
+            never = feeding => never,
             never = ports.serve(client, task, has_terminal, output, &silent) => never,
         };
         let explain =
@@ -73,6 +85,11 @@ impl Following<'_> {
             ));
             return Ok(INTERRUPTED);
         };
+        if let Some(source) = &mut input
+            && let Some(read_bytes) = status.last_result().and_then(|result| result.stdin_read_bytes)
+        {
+            source.consume(read_bytes).map_err(|error| Error::io("read", "standard input", &error))?;
+        }
         // An error from here on would make the user run the command a second time.
         client.outlast_restarts();
         let finishing = async {

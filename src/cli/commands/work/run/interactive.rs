@@ -22,7 +22,7 @@ pub fn must_have_terminal() -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::usage("an interactive task needs a terminal as standard input")
-        .hint("`grey run --stdin - -- COMMAND` sends a file or a pipe"))
+        .hint("`grey run COMMAND` without -it passes on a file or a pipe"))
 }
 
 /// Gives a task the settings of a session, and refuses those that rule one out.

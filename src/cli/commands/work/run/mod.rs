@@ -10,7 +10,7 @@ use std::io::IsTerminal;
 pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, TaskArguments, for_shell, with_options};
 pub use attach::{AttachArguments, attach};
 use following::{Following, block_on_run};
-use grey_api::TaskRequest;
+use grey_api::{OfferedInput, Reason, TaskRequest};
 use grey_client::connection::session::Target;
 use grey_client::connection::stop_signals::{StopSignals, is_stopping};
 use grey_client::environment::Environments;
@@ -18,13 +18,14 @@ use grey_client::error::{Error, INTERRUPTED};
 use grey_client::files::atomic_file::writable;
 use grey_client::inside::forwarding::Forwarding;
 use grey_client::results::destination::Destination;
+use grey_client::run::input_source::{InputSource, Offer};
 use grey_client::run::record::{View, Wishes, remember};
 use grey_client::submission::prepare::Mode;
 use grey_client::submission::{Origin, Submission};
 use grey_client::waiting::task::OnSignal;
 use grey_client::{Progress, Reporter};
 use grey_inputs::Inputs;
-use grey_taskfile::{FlaggedTask, Prepared};
+use grey_taskfile::{FlaggedTask, Kind, Prepared, TaskFacts};
 
 use super::dry_run;
 use crate::cli::output::Output;
@@ -47,10 +48,12 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     let results = results.as_deref().map(Destination::of).transpose()?;
     let mut ready =
         preparation.run(output, |inputs| flags.prepare(&arguments.command, &arguments.job(), inputs))?;
-    let Prepared { request, inputs, is_like_shell, .. } = &mut ready.prepared;
+    let Prepared { request, inputs, is_like_shell, facts, .. } = &mut ready.prepared;
     let is_like_shell = *is_like_shell;
     let task = request.tasks.first_mut().ok_or_else(|| Error::failed("the command has no task"))?;
     attach_streams(arguments, &flags, task, inputs, output)?;
+    let input = offer_input(arguments, task, facts)?;
+    let is_offered = task.offered_input.is_some();
     if arguments.dry_run {
         Environments::of(&ready.prepared, &preparation.reading)?.describe(target, output)?;
         return dry_run::print(&ready.prepared.inputs, output);
@@ -83,7 +86,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         let mut stops = StopSignals::watch()?;
         let submitting = sent.submit(arguments.key.as_deref(), !arguments.detach);
         let Some(created) = stops.during(submitting, output).await else { return Ok(INTERRUPTED) };
-        let created = created.map_err(with_options)?;
+        let created = created.map_err(|error| with_options(with_way_around_input(error, is_offered)))?;
         let client = &sent.client;
         let task = &created.first_task;
         output.note(&format!("task {task} (job {})", created.job));
@@ -102,6 +105,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             client,
             task,
             asked: asked.as_ref(),
+            input,
             has_terminal,
             on_signal,
             wishes,
@@ -133,4 +137,38 @@ fn attach_streams(
         interactive::adapt(task, arguments.linger)?;
     }
     Ok(())
+}
+
+/// Tells a task that this command has data on standard input. Returns the data if the task gets it.
+fn offer_input(
+    arguments: &RunArguments,
+    task: &mut TaskRequest,
+    facts: &[TaskFacts],
+) -> Result<Option<InputSource>, Error> {
+    if task.stdin.is_some() || arguments.interactive || task.executor.as_deref() == Some("noop") {
+        return Ok(None);
+    }
+    let is_command = facts.iter().all(|facts| facts.kind == Kind::Command);
+    match Offer::here().map_err(|error| Error::io("read", "standard input", &error))? {
+        Offer::Nothing => Ok(None),
+        Offer::Data(source) if is_command && !arguments.detach && task.gang.is_none() => {
+            task.offered_input = Some(OfferedInput::Streamed);
+            Ok(Some(source))
+        }
+        Offer::Data(_) | Offer::Opaque => {
+            task.offered_input = Some(OfferedInput::Withheld);
+            Ok(None)
+        }
+    }
+}
+
+/// Adds the remedy to the refusal of a cluster that is too old for offered input.
+fn with_way_around_input(mut error: Error, is_offered: bool) -> Error {
+    let reason = error.refusal.as_ref().and_then(|problem| problem.reason);
+    if is_offered && matches!(reason, Some(Reason::UnknownField | Reason::FeatureLevel)) {
+        error
+            .message
+            .push_str("; until the cluster is upgraded, a file or pipe needs `--stdin -`, or `< /dev/null`");
+    }
+    error
 }

@@ -21,7 +21,7 @@ const TICK: Duration = Duration::from_millis(20);
 
 impl Landing {
     /// Whether a path is a directory, and no symlink leads to it.
-    fn is_plain_directory(&self, path: &Path) -> bool {
+    pub(super) fn is_plain_directory(&self, path: &Path) -> bool {
         let mut steps = path.ancestors().filter(|above| !above.as_os_str().is_empty());
         steps.all(|above| self.top.join(above).symlink_metadata().is_ok_and(|facts| facts.is_dir()))
     }

@@ -3,7 +3,7 @@
 //! Each directory has a file in the cache with a short hash of the path and the content of each. Commands only append to
 //! it, so they need no lock. If it is lost, a fetch only keeps more than it has to.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -110,18 +110,6 @@ impl History {
                 let history = self.below.entry(above.to_owned()).or_insert_with(new);
                 path.strip_prefix(above).is_ok_and(|rest| history.has_entry(entry_of(rest)))
             })
-    }
-
-    /// Those of these entries that were fetched straight into this directory. It reads the history only once.
-    pub(super) fn among<'a>(&self, entries: &'a BTreeMap<PathBuf, PathContent>) -> Vec<&'a PathBuf> {
-        let bytes = self.unread().unwrap_or_default();
-        let known: HashSet<&Entry> =
-            bytes.as_chunks::<{ size_of::<Entry>() }>().0.iter().chain(&self.known).collect();
-        entries
-            .iter()
-            .filter(|(path, content)| known.contains(&entry(path, content)))
-            .map(|(path, _)| path)
-            .collect()
     }
 
     fn has_entry(&mut self, wanted: Entry) -> bool {

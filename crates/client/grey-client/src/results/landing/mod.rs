@@ -7,6 +7,7 @@ mod action;
 mod changes;
 mod handover;
 pub(crate) mod history;
+mod privacy;
 mod report;
 mod update;
 
@@ -17,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use action::{Action, Local, Versions, content_of};
+use grey_directory::PrivatePaths;
 pub use grey_files::KEPT;
 use grey_files::{GIT_IGNORE, Stamp, is_rebuildable, portable};
 use grey_inputs::{Originals, PathContent};
@@ -28,6 +30,7 @@ pub use report::{CONFLICT, listed};
 
 use super::local_files::{Part, directory_of, write_link};
 use crate::error::Error;
+use crate::system::make_private;
 
 /// Each fetch has a number in [`KEPT`]. Below that are the task's version of a conflict, the user's version of a file that
 /// was replaced, and the files that the task has removed.
@@ -76,6 +79,8 @@ struct State {
     times: BTreeMap<PathBuf, SystemTime>,
     /// The files that the task has removed, each with whether it was moved. `None` if no removal was applied.
     removed: Option<BTreeMap<PathBuf, bool>>,
+    /// The outputs that only their owner may use.
+    private: PrivatePaths,
     /// The files that contain the path of an attempt's directory.
     with_worker_paths: BTreeSet<PathBuf>,
     spared: BTreeSet<PathBuf>,
@@ -173,7 +178,8 @@ impl Landing {
             Way::Blocked | Way::Spared => self.top.clone(),
         };
         let time = self.state().times.get(path).copied().unwrap_or_else(|| self.file_time());
-        Part::create(&directory, time).map_err(failed("write", &self.top.join(path)))
+        let is_private = self.state().private.has(&portable(path));
+        Part::create(&directory, time, is_private).map_err(failed("write", &self.top.join(path)))
     }
 
     /// Whether a path is a symlink straight to a file with this digest. A list of outputs has such a link as a copy.
@@ -309,8 +315,12 @@ impl Landing {
                     Way::Spared
                 }
                 (action, facts) => {
-                    let is_in_the_way = action == Action::Write && facts.is_some_and(|facts| !facts.is_dir());
+                    let is_new = facts.as_ref().is_none_or(|facts| !facts.is_dir());
+                    let is_in_the_way = action == Action::Write && is_new && facts.is_some();
                     replace_by_directory(&place, is_in_the_way).map_err(failed("create", &place))?;
+                    if is_new && state.private.has(&portable(path)) {
+                        make_private(&place).map_err(failed("create", &place))?;
+                    }
                     Way::Open
                 }
             },

@@ -7,7 +7,6 @@ use std::time::SystemTime;
 use grey_files::Stamp;
 use grey_inputs::{Originals, PathContent};
 
-use super::history::History;
 use super::{FROM_TASK, KEPT, Landing, REMOVED, REPLACED};
 use crate::error::{Error, RUN_FAILED};
 use crate::{NoticeKind, Reporter, harmless};
@@ -29,30 +28,6 @@ pub fn listed<'a>(paths: impl IntoIterator<Item = &'a PathBuf, IntoIter: ExactSi
 }
 
 impl Landing {
-    /// Warns if a project with a Makefile sends an earlier result that is older than another file. Any script may run `make`.
-    pub fn warn_of_old_targets(&self, reporter: &dyn Reporter) {
-        let state = self.state();
-        let sent = &state.originals.sent;
-        let has_makefile =
-            ["Makefile", "makefile", "GNUmakefile"].iter().any(|name| sent.contains_key(Path::new(name)));
-        let Some(top) = self.top.canonicalize().ok().filter(|_| has_makefile) else { return };
-        let time =
-            |path: &Path| top.join(path).metadata().ok().filter(|facts| facts.is_file())?.modified().ok();
-        let fetched = History::open(&top).among(sent);
-        let Some((built, target)) = fetched.iter().filter_map(|path| Some((time(path)?, *path))).min() else {
-            return;
-        };
-        let mut sources = sent.keys().filter(|path| fetched.binary_search(path).is_err());
-        if let Some(source) = sources.find(|path| time(path) > Some(built)) {
-            reporter.notify(NoticeKind::InputsDiffer, &format!(
-                "warning: {} is newer than the earlier result {}, but `make` cannot see that in a task; if the task runs \
-                 it, use `make -B`, or run it without the cache",
-                listed([source]),
-                listed([target])
-            ));
-        }
-    }
-
     /// Ends a fetch, also one that has failed.
     ///
     /// # Errors

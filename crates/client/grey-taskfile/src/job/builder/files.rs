@@ -166,7 +166,9 @@ impl Builder<'_> {
             added = lists.map(|lists| task.item_inputs = lists);
         }
         // Without its items, a column looks like a part of a path.
-        if let Some(message) = added.err().filter(|_| self.problems.are_none()) {
+        if let Err(message) = added
+            && self.problems.are_none()
+        {
             self.problems.note(&at(position, &["inputs".into()]), message);
         }
     }

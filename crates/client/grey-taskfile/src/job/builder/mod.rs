@@ -1,5 +1,6 @@
 //! Makes a request of a task document: the values of a task file, or those of the flags of a command.
 
+mod beside;
 mod files;
 mod times;
 
@@ -14,7 +15,7 @@ use grey_inputs::{Error, Image, Inputs};
 use grey_io::pattern::Pattern;
 use grey_io::suggest::closest_match;
 use grey_proof::DIRECTORY_MARK;
-use grey_request::{Calendar, amount, check_job, must_be_repeatable, names_index};
+use grey_request::{Calendar, amount, check_job, names_index};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -451,9 +452,9 @@ impl<'a> Builder<'a> {
         };
         notes.extend(items::variable_in_value(&task.env).filter(|note| !notes.contains(note)));
         notes.extend(items::missing_directory(&task, self.format).filter(|note| !notes.contains(note)));
-        if self.prepared.is_like_shell && !must_be_repeatable(&task) {
-            task.input_times = self.times.of(&task, &mut inputs);
-        }
+        self.times.add_to(&mut task, &mut inputs);
+        task.absent_files = self.absent_files(&task);
+        self.prepared.inputs.forget_private();
         self.prepared.inputs.absorb(&mut inputs);
         if let Some(each) = entry.each {
             let has_inputs = !entry.inputs.is_empty() || !task.directories.is_empty();
@@ -462,6 +463,8 @@ impl<'a> Builder<'a> {
             }
             self.add_item_inputs(position, &entry.inputs, &mut task);
         }
+        task.private_inputs = self.prepared.inputs.private_inputs(&task);
+        task.output_directories = self.needs_output_directories(&task, kind, &self.prepared.inputs);
         self.tasks_bytes += serde_json::to_vec(&task).map_or(0, |json| json.len() + 1);
         self.prepared.environments.extend(environment.map(|wanted| (self.positions.len(), wanted)));
         self.prepared.request.tasks.push(task);

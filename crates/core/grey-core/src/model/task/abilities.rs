@@ -81,6 +81,7 @@ abilities! {
     Separated = 92,
     ClosedNetwork = 93,
     GatewayNetwork = 94,
+    OfferedInput = 95,
     SizedPools = 256,
     LargeOutputs = 257,
     ReadCheck = 258,
@@ -96,6 +97,10 @@ abilities! {
     InputsInPlace = 283,
     AtMostOnce = 284,
     Person = 285,
+    PrivateInputs = 286,
+    TimeOrder = 287,
+    AbsentFiles = 288,
+    OutputDirectories = 289,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,

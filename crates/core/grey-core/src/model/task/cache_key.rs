@@ -10,6 +10,7 @@ use super::manifest::Definition;
 use super::network::TaskNetwork;
 use super::parts::{Needs, Work};
 use super::read_check::ReadCheck;
+use super::shell::OfferedInput;
 use super::spec::{ExecutorKind, TaskSpec};
 use crate::model::ids::TenantId;
 
@@ -39,7 +40,7 @@ pub struct Selection {
     always: [Factor; 6],
     secret_env: Factor,
     /// Each of these counts under its name.
-    if_set: [(&'static str, Factor); 11],
+    if_set: [(&'static str, Factor); 13],
 }
 
 /// The parts of a cluster that select the result of a task.
@@ -69,7 +70,8 @@ impl Selection {
             avoided_nodes,
         } = spec.needs();
         // The manifest has the rest of the work.
-        let Work { executor, secret_env, .. } = spec.work();
+        let Work { executor, secret_env, offered_input, private_inputs, .. } = spec.work();
+        let private_inputs = private_inputs.filter(|paths| !paths.is_empty());
         // The secrets of a build are credentials of indexes. They expire within hours, and select no package.
         let is_build = spec.builds_environment() && spec.policy().read_check == Some(ReadCheck::Off);
         let secret_env = secret_env.filter(|_| !is_build);
@@ -106,6 +108,11 @@ impl Selection {
                 ("architecture", Factor::new("it asks for another CPU architecture", architecture)),
                 ("separated", Factor::new("only one of them is separated from other tasks", separated)),
                 ("network_rule", Factor::new("its tenant has another network rule", network_rule)),
+                (
+                    "offered_input",
+                    Factor::new("only one of them had a file or pipe as standard input", offered_input),
+                ),
+                ("private_inputs", Factor::new("other inputs are private", private_inputs)),
             ],
         }
     }
@@ -174,6 +181,10 @@ impl Work<'_> {
             api_access,
             download_cache,
             input_times,
+            time_order,
+            offered_input,
+            // The key has them.
+            private_inputs: _,
             // Like the other programs of the worker.
             own_binary: _,
             // These are text, or have digests.
@@ -191,6 +202,8 @@ impl Work<'_> {
             optional_outputs: _,
             output_paths: _,
             large_outputs: _,
+            output_directories: _,
+            absent_files: _,
             array_part: _,
             inputs_in_place: _,
             placeholders: _,
@@ -208,7 +221,9 @@ impl Work<'_> {
             Some("access to the API")
         } else if download_cache.is_some() {
             Some("a download cache")
-        } else if input_times.is_some() {
+        } else if *offered_input == Some(OfferedInput::Streamed) {
+            Some("streamed input")
+        } else if input_times.is_some() && time_order.is_none() {
             Some("the times of its inputs")
         } else if mounts.is_some() {
             Some("mounts")

@@ -78,16 +78,22 @@ impl TaskSpec {
             placeholders_everywhere,
             no_index,
             links,
-            // A flag of the statement has it.
+            // A flag of the statement has them.
             channel: _,
+            offered_input: _,
             // It works only over the network, which a proof states.
             api_access: _,
             // These follow from the command, the image and the outputs.
             own_binary: _,
             image_layers: _,
             large_outputs: _,
+            output_directories: _,
             // They are circumstances of the attempt, like the date.
             input_times: _,
+            time_order: _,
+            private_inputs: _,
+            // It can only make an attempt fail.
+            absent_files: _,
             // Only the manifest has these.
             network: _,
             download_cache: _,

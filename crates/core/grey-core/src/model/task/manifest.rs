@@ -67,16 +67,22 @@ impl Definition {
             download_cache,
             // They are circumstances of the attempt, like the date.
             input_times: _,
+            time_order: _,
+            private_inputs: _,
+            // It can only make an attempt fail.
+            absent_files: _,
             // Only processes have a manifest.
             executor: _,
-            // A flag of the statement has it.
+            // A flag of the statement has them.
             channel: _,
+            offered_input: _,
             // It works only over the network, which a proof states.
             api_access: _,
             // These follow from the command, the image and the outputs.
             own_binary: _,
             image_layers: _,
             large_outputs: _,
+            output_directories: _,
             // The manifest of each attempt has the index and the files that these give it.
             array_part: _,
             inputs_in_place: _,

@@ -23,12 +23,13 @@ use super::placement::PlacementRules;
 use super::read_check::ReadCheck;
 use super::sandbox::TaskLimits;
 use super::secrets::{SealedVariables, TaskSecrets};
+use super::shell::{OfferedInput, TimeOrder};
 use super::spec::{BlobReference, TaskSpec};
 use super::trees::TaskTree;
 use super::warning::TimeoutWarning;
 use crate::model::entering::Entered;
 use crate::model::ids::{AttemptId, JobId};
-use crate::model::level::{LAB_LEVEL, SAFETY_LEVEL, SHELL_LEVEL};
+use crate::model::level::{COMMAND_LEVEL, LAB_LEVEL, SAFETY_LEVEL, SHELL_LEVEL};
 use crate::model::tagged::tagged_fields;
 use crate::model::tagged::tail::Tail;
 use crate::model::unix_user::{RunAs, UnixUser};
@@ -167,6 +168,8 @@ task_options! {
         closed_network: () = ClosedNetwork, since SAFETY_LEVEL;
         /// Leaves a task below the isolation level `full` only a gateway to public addresses. The state sets it.
         gateway_network: () = GatewayNetwork, since SAFETY_LEVEL;
+        /// Its client has data on standard input.
+        offered_input: OfferedInput = OfferedInput, since COMMAND_LEVEL;
     }
     hints: {
         /// The task names its CPUs, so the thread pools of its programs get that size.
@@ -199,6 +202,14 @@ task_options! {
         at_most_once: () = AtMostOnce, since LAB_LEVEL;
         /// The submitter within the tenant. Only servers set it. An assignment lacks it if the task must get new files.
         person: Box<Digest> = Person, since SAFETY_LEVEL;
+        /// The inputs that only their owner may use. With it, even if it is empty, a result names its private outputs.
+        private_inputs: Arc<[String]> = PrivateInputs, since COMMAND_LEVEL;
+        /// The order of `input_times`. Only a cached task has it, and must have it to get these times.
+        time_order: Box<TimeOrder> = TimeOrder, since COMMAND_LEVEL;
+        /// Paths that its submitter has and the task lacks. A watched attempt that looks for one of them fails.
+        absent_files: Arc<[String]> = AbsentFiles, since COMMAND_LEVEL;
+        /// The directories above its output patterns exist before it starts.
+        output_directories: () = OutputDirectories, since COMMAND_LEVEL;
     }
     cluster: {
         /// Nodes and owners on which the task must not run, as ascending digests of parties. The re-executions of one

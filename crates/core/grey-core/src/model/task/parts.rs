@@ -25,6 +25,7 @@ use super::placement::PlacementRules;
 use super::read_check::ReadCheck;
 use super::sandbox::Isolation;
 use super::secrets::{SealedVariables, TaskSecrets};
+use super::shell::{OfferedInput, TimeOrder};
 use super::spec::{BlobReference, ExecutorKind, InputFile, Resources, Retries, TaskSpec};
 use super::trees::TaskTree;
 use super::warning::TimeoutWarning;
@@ -53,14 +54,18 @@ pub struct Work<'a> {
     /// The user decides which files of the worker it can read and write.
     pub run_as: Option<&'a RunAs>,
     pub stdin: Option<BlobReference>,
+    pub offered_input: Option<OfferedInput>,
     /// Whether its tenant can send it data while it runs.
     pub channel: bool,
     /// Whether it can use the API for its submitter.
     pub api_access: bool,
     pub files: &'a [InputFile],
     pub directories: &'a [InputDirectory],
-    /// No proof covers them, so only a task whose result is not reused or compared has them.
+    /// No proof covers them, so a task whose result is compared has none, and a cached one also has their order.
     pub input_times: Option<BlobReference>,
+    pub time_order: Option<&'a TimeOrder>,
+    pub private_inputs: Option<&'a Arc<[String]>>,
+    pub absent_files: Option<&'a Arc<[String]>>,
     pub trees: &'a [TaskTree],
     pub image_layers: &'a [BlobReference],
     pub environment_layers: &'a [BlobReference],
@@ -73,6 +78,7 @@ pub struct Work<'a> {
     pub outputs: &'a [String],
     pub optional_outputs: &'a [String],
     pub output_paths: Option<&'a [String]>,
+    pub output_directories: bool,
     pub large_outputs: bool,
     pub inputs_in_place: bool,
     pub array_part: Option<&'a ArrayPart>,
@@ -204,11 +210,16 @@ impl TaskSpec {
             workdir: options.workdir.as_deref(),
             run_as: options.run_as.as_ref(),
             stdin: self.stdin,
+            offered_input: options.offered_input,
             channel: options.channel.is_some(),
             api_access: options.api_access.is_some(),
             files: &self.inputs,
             directories: options.directories.as_deref().unwrap_or_default(),
             input_times: options.input_times.as_deref().copied(),
+            time_order: options.time_order.as_deref(),
+            private_inputs: options.private_inputs.as_ref(),
+            absent_files: options.absent_files.as_ref(),
+            output_directories: options.output_directories.is_some(),
             download_cache: options.download_cache.as_deref().copied(),
             trees: options.trees.as_deref().unwrap_or_default(),
             image_layers: options.image_layers.as_deref().unwrap_or_default(),
@@ -357,6 +368,8 @@ impl TaskSpec {
     pub fn for_rerun(&self, settings: &JobSettings<'_>) -> TaskSpec {
         let mut task = self.task();
         task.needs.avoided_nodes = None;
+        // No client streams to a rerun.
+        task.work.offered_input = task.work.offered_input.and(Some(OfferedInput::Withheld));
         task.work.download_cache.iter_mut().for_each(|cache| cache.owner = None);
         task.encode(settings, &JobFacts::default(), &AttemptFacts::default())
     }
@@ -427,6 +440,11 @@ impl Task<'_> {
             run_as: work.run_as.cloned(),
             directories: list(work.directories),
             input_times: work.input_times.map(Box::new),
+            offered_input: work.offered_input,
+            time_order: work.time_order.copied().map(Box::new),
+            private_inputs: work.private_inputs.cloned(),
+            absent_files: work.absent_files.cloned(),
+            output_directories: flag(work.output_directories),
             download_cache: work.download_cache.map(Box::new),
             trees: list(work.trees),
             image_layers: list(work.image_layers),

@@ -40,6 +40,7 @@ pub fn log_of_tour() -> Vec<Vec<u8>> {
     tour.run_with_files();
     tour.run_as_a_person();
     tour.run_like_a_shell();
+    tour.run_like_a_command();
     tour.run_in_a_lab();
     tour.run_for_a_stranger();
     tour.act_for_a_person();
@@ -301,6 +302,24 @@ impl Tour {
         let interrupt = grey_core::KeyboardInterrupt { tenant: TENANT, task: interrupted.task, wall_ms: NOW };
         self.accept(Command::KeyboardInterrupt(interrupt));
         self.finish(interrupted, Outcome::Cancelled);
+    }
+
+    fn run_like_a_command(&mut self) {
+        let order = grey_core::TimeOrder { digest: Digest([7; 32]), may_matter: true };
+        let spec = task(|options| {
+            options.offered_input = Some(grey_core::OfferedInput::Streamed);
+            options.private_inputs = Some(["id".to_owned()].into());
+            options.time_order = Some(Box::new(order));
+            options.absent_files = Some(["data".to_owned()].into());
+            options.output_directories = Some(());
+        });
+        self.submit(spec, 1);
+        let [attempt] = self.start()[..] else { panic!() };
+        self.finish_with(attempt, |run| {
+            run.result.added.stdin_read_bytes = Some(9);
+            run.result.added.private_outputs = Some(["key".to_owned()].into());
+            run.result.added.time_order = Some(Box::new(order));
+        });
     }
 
     fn run_in_a_lab(&mut self) {

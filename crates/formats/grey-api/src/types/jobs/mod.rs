@@ -108,6 +108,37 @@ pub struct TimeoutChanged {
     pub timeout_ms: u64,
 }
 
+/// The way in which a task gets the standard input of its client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OfferedInput {
+    /// The client sends it over the channel of the task.
+    Streamed,
+    /// The task fails if it reads.
+    Withheld,
+}
+
+/// The order of the modification times of a task's inputs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TimeOrderRequest {
+    /// A digest that is the same for all lists of times in this order.
+    pub digest: String,
+    /// Whether the inputs have a file of `make`, Snakemake or ninja. The order then counts for runs that were not watched.
+    pub has_build_file: bool,
+}
+
+impl TaskRequest {
+    /// Leaves out the fields that a cluster below the feature level 38 lacks, unless a wrong result could follow.
+    pub fn drop_hints(&mut self) {
+        self.time_order.take_if(|order| !order.has_build_file);
+        self.private_inputs.clear();
+        self.absent_files.clear();
+        self.output_directories = false;
+        self.commit = None;
+    }
+}
+
 /// A task to run. Omitted fields get the tenant's defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -173,10 +204,32 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub list_changes: bool,
     /// The modification times of `inputs`, and then of the entries of each of `directories`. Each list is its length and
-    /// its times in nanoseconds since 1970, all as 8 little-endian bytes. It has no effect with `cache`, `verify` or
-    /// `reproducible`.
+    /// its times in nanoseconds since 1970, all as 8 little-endian bytes. It has no effect with `verify` or
+    /// `reproducible`, nor with `cache` unless the task has `time_order`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub input_times: Option<BlobRequest>,
+    /// The order of `input_times`, for a task with `cache`. If a run has used `make`, Snakemake or ninja, only tasks with
+    /// the same order take its result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_order: Option<TimeOrderRequest>,
+    /// Paths of inputs that only their owner may use, at most 4 KiB. A path that ends with `/` includes everything below
+    /// it, and `/` alone stands for all inputs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub private_inputs: Vec<String>,
+    /// Paths that the client has and the task lacks, at most 4 KiB. A task with `cache` fails if it looks for one of
+    /// them, and does not create it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub absent_files: Vec<String>,
+    /// Whether the directories above the patterns of outputs are created before the task starts.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub output_directories: bool,
+    /// The value of `GREY_COMMIT`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
+    /// The client has data for standard input. With `streamed`, it sends the data over the task's channel. With
+    /// `withheld`, the task fails if it reads. It excludes `stdin` and `channel`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offered_input: Option<OfferedInput>,
     /// Whether the task finds in `~/.cache` what your earlier tasks have left there on its worker. It has no effect with
     /// `cache`, `verify` or `reproducible`.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]

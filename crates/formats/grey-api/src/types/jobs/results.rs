@@ -113,6 +113,12 @@ pub struct TaskResult {
     /// The output files, if they are too many to list. `GET /v1/tasks/{id}/outputs` has them as an archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory: Option<OutputDirectory>,
+    /// Paths of outputs that only their owner may use, in the form of `private_inputs`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub private_outputs: Vec<String>,
+    /// The bytes that the task has read of its streamed input. Absent if they are 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stdin_read_bytes: Option<u64>,
     /// For a cache hit: the task that computed the result. Times, usage and the proof are those of its attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(pattern = "^t(0|[1-9][0-9]*)$")]

@@ -321,6 +321,8 @@ pub fn task_result(live: &LiveState, task: TaskId, job: JobId, attempt: &Attempt
             files: directory.files,
             size_bytes: directory.size_bytes,
         }),
+        private_outputs: result.added.private_outputs.as_deref().unwrap_or_default().to_vec(),
+        stdin_read_bytes: result.added.stdin_read_bytes,
         cached_from: attempt.origin().map(|origin| origin.attempt.task.to_string()),
         undeclared_reads: result.added.reads.as_ref().map(|reads| reads.are_undeclared),
         not_cached: attempt.not_cached().map(str::to_owned),
