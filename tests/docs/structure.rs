@@ -85,7 +85,7 @@ fn readme_links_each_first_question_to_its_answer() {
     let readme = read("README.md");
     for (question, page, answer) in [
         ("How do I run my script on 1,000 files?", "docs/guides/many-files.md", "each = { files"),
-        ("Why does my task wait?", "docs/guides/waiting.md", "grey task explain"),
+        ("Why does my task wait?", "docs/guides/jobs.md", "grey task explain"),
         ("What happens when a machine fails?", "docs/concepts/failures.md", "## The tolerance"),
         ("What does a proof prove?", "docs/concepts/proofs.md", "## What it does not cover"),
         ("How do I upgrade?", UPGRADE, "grey cluster upgrade"),
