@@ -45,6 +45,7 @@ fn follow(path: &str) -> (Home, Vec<String>) {
     let programs = Path::new(grey_binary()).parent().unwrap();
     let mut shell = home.command_of(Path::new("timeout"), &["600", "sh", "-ec", &script]);
     shell.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()));
+    shell.env_remove("GREY_VERBOSE");
     let ran = Ran::of(shell.output().unwrap());
     assert_eq!(ran.status, 0, "{path}:\n{}{}", ran.text, ran.errors);
     let outputs: Vec<String> = ran.text.split(&format!("{SEPARATOR}\n")).skip(1).map(str::to_owned).collect();

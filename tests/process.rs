@@ -507,7 +507,10 @@ fn task_file_job_returns_results_and_failed_task_can_rerun() {
     let again = home.grey(&["job", "rerun", "j1", "-q"]);
     assert_eq!((again.status, again.text.as_str()), (0, "j2\n"), "{}", again.errors);
     assert_eq!(home.grey(&["job", "wait", "j2"]).status, 1);
-    assert_eq!(home.grey(&["job", "logs", "j2", "-q"]).text, "index 1\n");
+    assert_eq!(
+        home.grey(&["job", "logs", "j2", "-q"]).text,
+        "photos/a\nphotos/b\nphotos/c\nindex 0\nindex 1\nindex 2\n"
+    );
     let status: JobStatus = home.get("/v1/jobs/j2").unwrap();
     assert_eq!((status.tasks, status.counts.failed, status.name.as_str()), (1, 1, "compress"));
     assert_eq!(home.grey(&["job", "rerun", "j99"]).status, 1);

@@ -1,5 +1,6 @@
 //! Real projects: local environments, defaults, terminals, and the views of a submitter.
 
+mod complete_results;
 mod decisions;
 mod defaults;
 mod detached;
@@ -7,6 +8,8 @@ mod interactive;
 mod kept_changes;
 mod like_shell;
 mod local;
+mod one_layout;
+mod output_order;
 mod same_as_shell;
 mod stable_path;
 mod standard_input;
@@ -14,3 +17,4 @@ mod stopping;
 mod times_and_modes;
 mod variables;
 mod work_tree;
+mod wrappers;

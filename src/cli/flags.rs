@@ -7,6 +7,7 @@ use grey_client::decisions::Answer;
 use grey_client::environment::{BuildSettings, find_defaults};
 use grey_client::error::Error;
 use grey_client::files::local_inputs::Reading;
+use grey_client::files::local_inputs::is_set;
 use grey_client::submission::env_file::EnvFile;
 use grey_client::submission::prepare::{Mode, Preparation};
 use grey_taskfile::{ENVIRONMENT_SUBJECT, FlaggedTask, ProjectDefaults};
@@ -106,6 +107,11 @@ impl ProjectArguments {
     pub fn defaults(&self, start: &Path, output: &Output) -> Result<Option<ProjectDefaults>, Error> {
         let shared = find_defaults(start, self.no_defaults, output)?;
         Ok(shared.map(ProjectDefaults::with_personal).transpose()?)
+    }
+
+    /// Whether a command may act on files that no option names.
+    pub fn has_defaults(&self) -> bool {
+        !self.no_defaults && !is_set(grey_variables::NO_DEFAULTS)
     }
 
     /// The flags of a task on top of the defaults for the current directory.

@@ -69,7 +69,11 @@ pub fn main() -> ExitCode {
     let format = if arguments.global.json { Format::Json } else { arguments.global.output };
     let output = Output::new(format, arguments.global.quiet);
     let context = arguments.global.context.clone();
-    match dispatch(arguments, &output) {
+    let ended = dispatch(arguments, &output);
+    output.release_steps(matches!(ended, Ok(0)) && !output.has_incomplete_results());
+    match ended {
+        // Status 0 means complete.
+        Ok(0) if output.has_incomplete_results() => ExitCode::from(grey_client::error::ANSWER_IS_NO),
         Ok(status) => ExitCode::from(status),
         Err(mut error) => {
             if let Some((hint, context)) = error.hint.as_mut().zip(context) {

@@ -85,7 +85,8 @@ fn map_into_its_project_updates_its_results_and_names_every_collision() {
     let map =
         |text: &str| said(&home, &format!("seq 2 | grey map -q --results r -- sh -c 'echo {text} >> log'"));
     assert_has(&map("same"), &["identical files, such as `log`"]);
-    assert_has(&map("$GREY_ITEM"), &["another task also wrote `log`"]);
+    let conflict = home.fails("seq 2 | grey map -q --results r 'echo {} >> log'");
+    assert_has(&conflict, &["several tasks wrote different data to `log`", "r/grey-kept/1/from-task"]);
     assert_has(
         &said(&home, "echo $PWD/p/a.txt | grey map -q --results r true :::"),
         &["absolute path", "`:::`"],
@@ -147,7 +148,8 @@ fn quiet_submit_warns_of_a_stage_without_files() {
         home.writes("p/job.toml", format!("version = 2\n[[task]]\n{first}\n[[task]]\n{second}"));
         said(&home, "cd p; grey submit -q job.toml")
     };
-    assert_has(&submit(""), &["`a` names no outputs"]);
+    assert_has(&submit("reproducible = true"), &["`a` names no outputs"]);
+    assert_eq!(submit(""), "");
     assert_eq!(submit("outputs = ['dist/x']"), "");
 }
 
@@ -159,15 +161,11 @@ fn run_explains_an_assignment_and_unfetched_files() {
 }
 
 #[test]
-fn files_of_an_earlier_run_are_named() {
+fn other_files_among_the_results_stay_without_a_word() {
     let home = Home::new();
     let run = |parts| said(&home, &format!("grey run -q --out 'part*' --results r -- touch {parts}"));
-    assert!(!run("part1 part2 part3").contains("earlier run"));
-    assert_has(&run("part1 part2"), &["r also has 1 file(s) of an earlier run or from elsewhere: `part3`"]);
-    home.writes_job("[[task]]\ncommand = ['true']");
-    let submit = || said(&home, "grey submit job.toml --wait --results res");
-    assert!(!submit().contains("earlier run"));
-    assert_has(&submit(), &["res also has 4 file(s) of an earlier run", "`t3/proof.json`"]);
+    assert_eq!([run("part1 part2 part3"), run("part1 part2")], ["", ""]);
+    assert_eq!(home.runs("ls r | xargs"), "part1 part2 part3\n");
 }
 
 #[test]

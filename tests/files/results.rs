@@ -62,7 +62,7 @@ fn task_whose_checkpoint_had_no_room_for_its_files_says_so() {
     let home = Home::new();
     let options =
         "--resume --retries 1 --buffered --output-limit 600004B --out 'part*' --out 'l*' --results r";
-    let warning = said(&home, &format!("grey run -q {options} -- {RESUMING}"));
+    let warning = home.fails(&format!("grey run -q {options} -- {RESUMING}"));
     assert_has(&warning, &["the output files of earlier attempts are missing", "`output_limit`"]);
 }
 
@@ -93,31 +93,30 @@ fn new_symlink_to_a_directory_is_a_change_of_a_project() {
 }
 
 #[test]
-fn file_that_is_hidden_by_another_one_in_grey_out_is_named() {
+fn file_that_is_hidden_by_another_one_in_grey_out_fails_its_task() {
     let home = Home::new();
     home.writes("p/a", "0");
-    let run =
-        |script| said(&home, &format!("rm -rf r; grey run -q --project p --results r -- sh -c '{script}'"));
-    assert_has(&run("echo 1 > log; echo 2 > $GREY_OUT/log"), &["left out: one `log`"]);
-    assert_eq!(run("echo 1 > log; cp log $GREY_OUT"), "");
+    let run = |script| format!("rm -rf r; grey run -q --project p --results r -- sh -c '{script}'");
+    assert_has(&home.fails(&run("echo 1 > log; echo 2 > $GREY_OUT/log")), &["left out: one `log`"]);
+    assert_eq!(said(&home, &run("echo 1 > log; cp log $GREY_OUT")), "");
 }
 
 #[test]
-fn killed_background_processes_get_a_warning_at_every_level_and_from_the_cache() {
-    let (script, warning) = ("echo early; (sleep 600; echo late) &", "background processes were killed");
+fn killed_background_writer_fails_its_task_at_every_level() {
     as_each_user(|machine| {
         for sandbox in ["none", "full"] {
-            let ran = machine.grey(&["run", "-q", "--sandbox", sandbox, "sh", "-c", script]);
-            assert!(ran.status == 0 && ran.text == "early\n" && ran.errors.contains(warning), "{ran:?}");
+            let run = |script| {
+                machine.grey(&["run", "-q", "--timeout", "2s", "--sandbox", sandbox, "sh", "-c", script])
+            };
+            let ran = run("echo early; sleep 600 > $GREY_OUT/late &");
+            assert!(
+                ran.status == 125 && ran.text == "early\n" && ran.errors.contains("writing `late`"),
+                "{ran:?}"
+            );
+            let ran = run("echo early; sleep 600 &");
+            assert_eq!((ran.status, ran.text.as_str(), ran.errors.as_str()), (0, "early\n", ""));
         }
     });
-    let home = Home::new();
-    let cached = || home.grey(&["run", "--cache=always", "--", "sh", "-c", script]).errors;
-    assert_has(&cached(), &[warning]);
-    assert_has(&cached(), &["cache hit", warning]);
-    assert_has(&home.tries("echo 600 | grey map -q -- sh -c 'sleep $0 &' {}").errors, &[warning]);
-    let ran = home.grey(&["run", "-q", "sh", "-c", "sleep 600 & kill $!; true & wait 2>/dev/null"]);
-    assert_eq!((ran.status, ran.errors.as_str()), (0, ""));
 }
 
 #[test]
@@ -126,8 +125,8 @@ fn files_that_are_written_beside_the_working_directory_are_named() {
     home.runs("mkdir p; echo a > p/a");
     let script = "cat a; cat a >&2; mkdir ../plots; cp a ../plots; cp a ../b; cp a ../.lock; cp a c";
     let ran = home.grey(&["run", "-q", "--cache", "--project", "p", "--results", "r", "sh", "-c", script]);
-    assert_has(&ran.errors, &["left out: `../b`, `../plots`, because"]);
-    assert_eq!((ran.status, home.runs("ls r").as_str()), (0, "c\n"));
+    assert_has(&ran.errors, &["`grey-kept/outside/b`, `grey-kept/outside/plots/a`"]);
+    assert_eq!((ran.status, home.runs("ls r").as_str()), (0, "c\ngrey-kept\n"));
 }
 
 #[test]
@@ -140,25 +139,27 @@ fn wait_for_a_job_warns_of_results_that_may_be_incomplete() {
         count = 3
         command = ["true"]
         [[task]]
-        name = "killed"
+        name = "lacking"
+        outputs = ["*"]
         count = 2
-        command = ["sh", "-c", "sleep 600 &"]
+        command = "touch a; mkfifo b"
         [[task]]
         name = "failed"
-        command = ["sh", "-c", "sleep 600 & false"]
+        outputs = ["*"]
+        command = "touch a; mkfifo b; false"
     "#;
     home.writes("job.toml", job);
-    let warning = "t4: background processes were killed";
+    let warning = "t4: left out";
     for command in ["grey submit job.toml --wait -q", "grey job wait j1 -q"] {
         let said = home.tries(command).errors;
         assert_has(&said, &[warning, "2 results may be incomplete"]);
-        assert_eq!(said.matches("background processes").count(), 1, "{said}");
+        assert_eq!(said.matches("left out").count(), 1, "{said}");
     }
-    assert_has(&home.tries("grey job rerun j1 --all --wait -q").errors, &["t10: background processes"]);
+    assert_has(&home.tries("grey job rerun j1 --all --wait -q").errors, &["t10: left out"]);
     // A command that fetches the results has its own warnings.
     let said = home.tries("grey submit job.toml --wait -q --results r").errors;
-    assert_eq!(said.matches("background processes").count(), 2, "{said}");
-    let stream = r#"echo '{"command": ["sh", "-c", "sleep 600 &"]}' | grey submit - --wait -q"#;
-    assert_has(&home.tries(stream).errors, &["background processes"]);
+    assert_eq!(said.matches("left out").count(), 2, "{said}");
+    let stream = r#"echo '{"command": "touch a; mkfifo b", "outputs": ["*"]}' | grey submit - --wait -q"#;
+    assert_has(&home.tries(stream).errors, &["left out"]);
     assert_eq!(home.tries(r#"echo '{"command": ["true"]}' | grey submit - --wait -q"#).errors, "");
 }

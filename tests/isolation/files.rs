@@ -17,8 +17,8 @@ fn outputs_that_lead_elsewhere_are_left_out_with_their_reason() {
              (while :; do rm -f swapped; ln -s {secret} swapped; rm -f swapped; echo mine >swapped; done) & sleep 0.2"
         );
         let to = machine.path("results").display().to_string();
-        let ran = machine.run(&["--out", "*", "--results", &to], &script);
-        assert_eq!((ran.status, ran.text.as_str()), (0, ""), "{}", ran.errors);
+        let ran = machine.run(&["--out", "*", "--timeout", "3s", "--results", &to], &script);
+        assert_eq!((ran.status, ran.text.as_str()), (125, ""), "{}", ran.errors);
         let mut taken: Vec<String> = std::fs::read_dir(&to)
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())

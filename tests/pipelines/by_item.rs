@@ -88,7 +88,7 @@ fn failed_item_stops_only_the_sum_and_reruns_complete_it() {
     home.runs(&uses("j3/sum"));
     let refusal = home.fails(&uses("j3/count"));
     home.runs(&format!("{} --wait", uses(refusal.rsplit('`').nth(1).unwrap())));
-    assert_has(&home.runs("grey job result j3 --csv --quiet 2>&1"), &["not all results"]);
+    assert_eq!(home.runs("grey job result j3 --csv | grep -c ,completed,"), "7\n");
 }
 
 #[test]

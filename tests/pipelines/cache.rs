@@ -153,7 +153,7 @@ fn failure_is_not_cached() {
 }
 
 #[test]
-fn task_whose_inputs_collide_is_refused_also_with_the_cache() {
+fn task_whose_inputs_collide_is_no_hit_for_one_of_them() {
     let home = Home::new();
     let writes_job = |sources: u32| {
         home.writes_job(&format!(
@@ -172,8 +172,7 @@ fn task_whose_inputs_collide_is_refused_also_with_the_cache() {
     home.submits("");
     writes_job(2);
     home.fails("grey submit job.toml --wait");
-    let result = home.runs(&format!("grey task result {} --json", last_task(&home, "j2")));
-    assert_has(&result, &["two inputs have the path `in/x`"]);
+    assert_has(&home.runs("grey job logs j2 --stderr"), &["in/x: No such file"]);
 }
 
 #[test]

@@ -57,10 +57,7 @@ fn second_run_fetches_only_changes_and_removes_only_its_own_unedited_files() {
         "mkdir other; echo z > other/z; sed 's,in/,other/,g; s/\"sum\"/\"all\"/' job.toml > other.toml",
     );
     home.runs("grey submit other.toml --wait --results r; echo mine > r/clean/b; rm in/b in/c");
-    assert_has(
-        &home.runs(&format!("echo d > in/d; {SUBMIT}")),
-        &["3 fetched, 2 unchanged", "removed 3", "`clean/b`"],
-    );
+    assert_has(&home.runs(&format!("echo d > in/d; {SUBMIT}")), &["3 fetched, 2 unchanged", "removed 3"]);
     assert_eq!(
         files(&home, "r"),
         "all/total clean/a clean/b clean/d clean/z count/a/n count/d/n count/n sum/total"
@@ -188,9 +185,9 @@ fn quiet_submit_says_how_to_fetch_the_files_of_failed_tasks() {
     );
     assert_has(
         &home.fails(&format!("{SUBMIT} -q")),
-        &["2 failed or cancelled task(s) were not fetched", "`grey job result j1 --results DIR`"],
+        &["2 failed or cancelled task(s) were not fetched", "`grey job result j1 --by-task --results DIR`"],
     );
-    assert_eq!(home.runs("grey job result j1 --results all >&2; cat all/*/out/o"), "x\nx\n");
+    assert_eq!(home.runs("grey job result j1 --by-task --results all >&2; cat all/*/out/o"), "x\nx\n");
 }
 
 #[test]

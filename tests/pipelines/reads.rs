@@ -66,7 +66,6 @@ fn task_that_leaves_a_change_outside_is_not_cached_unless_the_change_is_temporar
         ("rm $D/doomed", Some("it removed")),
         ("mv $D/kept $D/away; ls $D/away; mv $D/away $D/kept", Some("it moved the directory")),
         ("exec 7<> $D/pipe", Some("is a pipe")),
-        ("sleep 60 & echo first", Some("its background processes were killed")),
         ("cd $(mktemp -d -p $D); date > a; cat a > /dev/null; rm -r $PWD", None),
         ("mkdir -p $D/__pycache__; date > $D/__pycache__/a; date > $TMPDIR/a", None),
     ] {

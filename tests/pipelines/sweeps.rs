@@ -44,9 +44,9 @@ fn grid_makes_the_product_and_csv_joins_items_with_outcomes_and_outputs() {
 #[test]
 fn placeholder_in_script_is_refused_with_its_variable_and_other_arrays_keep_their_braces() {
     let home = Home::new();
-    home.writes_job("[[task]]\neach = { grid = { lr = [1] } }\ncommand = ['bash', '-ec', 'echo {lr}']");
+    home.writes_job("[[task]]\neach = { grid = { lr = [1] } }\ncommand = ['python3', '-c', 'print({lr})']");
     assert_has(&home.fails("grey submit job.toml"), &["`{lr}` in a script", "\"$GREY_ITEM_LR\""]);
-    assert_has(&home.fails("echo a | grey map -- sh -c 'echo {}'"), &["\"$GREY_ITEM\""]);
+    assert_has(&home.fails("echo a | grey map -- sh -c 'eval {}'"), &["\"$GREY_ITEM\""]);
     home.writes_job("[[task]]\neach = [{ lr = 1 }]\ncommand = ['echo', '{}', '{lr}', '{.}']");
     home.submits("");
     assert_eq!(home.runs("grey job logs j1"), "{} {lr} {.}\n");

@@ -212,7 +212,7 @@ fn small_logs_and_files_stay_usable_after_large_ones_have_expired() {
     let rerun = |task| home.grey(&["job", "rerun", "j1", "--task", task]);
     assert!(rerun("t4").errors.contains("the output of task t1 is no longer kept"));
     assert_eq!(rerun("t3").text, "j2\n");
-    assert_eq!(home.grey(&["job", "logs", "j2", "--follow"]).text, "42\n");
+    assert_eq!(home.grey(&["task", "logs", "t5", "--follow"]).text, "42\n");
 }
 
 #[test]

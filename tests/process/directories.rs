@@ -61,7 +61,7 @@ fn output_pattern_falls_back_to_the_working_directory_and_can_be_optional() {
     let script = "echo >new.json; echo >beside.txt; echo >$GREY_OUT/chosen.txt";
     let ran = run(&home, &[&options[..], &["--optional-out", "core"]].concat(), script);
     assert_eq!(files_below(&home.path("r")), "chosen.txt new.json ");
-    assert!(ran.errors.contains("dropped: `beside.txt`; `--out`"), "{ran:?}");
+    assert!(ran.status == 0 && !ran.errors.contains("beside.txt"), "{ran:?}");
     let unchanged = home.grey(&["run", "--in", "in.csv", "--out", "in.csv", "--", "true"]);
     assert!(unchanged.status == 125 && unchanged.errors.contains("has not changed"), "{unchanged:?}");
 }
@@ -87,7 +87,8 @@ fn many_files_pass_through_two_tasks_with_links_and_modes_and_their_proof_covers
         outputs = ["moved"]"#;
     fs::write(home.path("job.toml"), job).unwrap();
     let ran = home.grey(&["submit", "job.toml", "--wait", "--results", "r"]);
-    assert_eq!(ran.status, 0, "{ran:?}");
+    // The result lacks the symlink that leads away.
+    assert_eq!(ran.status, 1, "{ran:?}");
     let fetched = home.path("r/t2/out/moved");
     assert_eq!(files_below(&fetched), files_below(&home.path("set")));
     assert_eq!(fs::read_to_string(fetched.join("link/f8")).unwrap(), "8");

@@ -355,7 +355,7 @@ fn start(mut command: Command) -> std::process::Child {
 }
 
 #[test]
-fn run_ends_when_cluster_stops_and_task_completes_after_next_start() {
+fn run_ends_when_cluster_stops_and_its_task_is_cancelled_at_the_next_start() {
     // Given: a run whose task waits for a file.
     let home = Home::new();
     let gate = home.path("gate");
@@ -365,16 +365,14 @@ fn run_ends_when_cluster_stops_and_task_completes_after_next_start() {
     wait_until("the task runs", || {
         home.get::<grey_api::TaskStatus>("/v1/tasks/t1").is_ok_and(|task| task.state == "running")
     });
-    // When: the cluster is stopped. Then: the run ends, with a hint how to continue.
+    // When: the cluster is stopped. Then: the run ends, and says what becomes of its task.
     home.ok(&["down"]);
     let ran = finish(run);
     assert_eq!(ran.status, 125, "{}", ran.errors);
     assert!(ran.errors.contains("the local cluster stopped"), "{}", ran.errors);
-    assert!(ran.errors.contains("`grey attach t1` starts the cluster again"), "{}", ran.errors);
-    // The task is not lost.
+    assert!(ran.errors.contains("t1 will not start again"), "{}", ran.errors);
     std::fs::write(&gate, "").unwrap();
-    home.ok(&["task", "wait", "t1"]);
-    assert_eq!(home.grey(&["task", "logs", "t1"]).text, "done\n");
+    assert_eq!(home.json(&["task", "status", "t1"])["state"], "cancelled");
 }
 
 #[test]

@@ -127,19 +127,21 @@ fn tasks_of_several_names_fill_one_directory() {
 }
 
 #[test]
-fn inputs_with_same_file_name_are_refused_and_named() {
+fn tasks_whose_files_have_one_name_are_gathered_in_a_directory_each() {
     let home = Home::new();
     let body = r#"{"tasks": [
-        {"name": "a", "command": ["sh", "-c", "echo x >$GREY_OUT/same"], "outputs": ["same"], "count": 2},
-        {"command": ["true"], "inputs_from": [{"task": "a", "path": "in"}]}
+        {"name": "a", "command": ["sh", "-c", "echo $GREY_INDEX >same"], "outputs": ["same"], "count": 2},
+        {"command": ["sh", "-c", "grep . in/*/same"], "inputs_from": [{"task": "a", "path": "in"}]},
+        {"command": ["true"], "inputs_from": [{"task": "a", "path": "."}]}
     ]}"#;
     home.ok(&["run", "--", "true"]);
     let created: JobCreated = home.post("/v1/jobs", "application/json", body, None).unwrap();
     assert_eq!(home.grey(&["job", "wait", &created.job]).status, 1);
-    let task: TaskStatus = home.get("/v1/tasks/t4").unwrap();
+    assert_eq!(home.grey(&["task", "logs", "t4"]).text, "in/0/same:0\nin/1/same:1\n");
+    let task: TaskStatus = home.get("/v1/tasks/t5").unwrap();
     let result = task.result.unwrap();
     assert_eq!((result.outcome.as_str(), result.exit_code), ("input_refused", 125));
-    assert!(result.message.contains("`in/same`"), "{}", result.message);
+    assert!(result.message.contains("`same`"), "{}", result.message);
 }
 
 #[test]
@@ -152,13 +154,13 @@ fn gathered_file_in_place_of_a_directory_is_refused_with_its_task() {
         command = ["sh", "-c", 'cd "$GREY_OUT"; if test $GREY_INDEX = 0; then touch x; else mkdir x; fi']
         outputs = ["x"]
         [[task]]
-        inputs = [{ from = "a", to = "in" }]
+        inputs = [{ from = "a", to = "." }]
         command = ["true"]"#;
     std::fs::write(home.path("job.toml"), job).unwrap();
     // `x` may be a directory in both tasks, so that the clash is not certain.
     assert_eq!(home.grey(&["submit", "job.toml", "--wait"]).status, 1);
     let message = home.get::<TaskStatus>("/v1/tasks/t3").unwrap().result.unwrap().message;
-    assert!(message.contains("`in/x` is both a file and a directory; one is an output of t2"), "{message}");
+    assert!(message.contains("`x` is both a file and a directory; one is an output of t2"), "{message}");
 }
 
 #[test]
@@ -335,7 +337,7 @@ fn rerun_takes_the_failed_items_of_a_running_sweep() {
     home.json(&["submit", "job.toml"]);
     assert_eq!(home.grey(&["task", "wait", "t1"]).status, 1);
     assert_eq!(home.json(&["job", "rerun", "j1"])["tasks"], 1);
-    assert_eq!(home.grey(&["job", "logs", "j2", "--follow"]).text, "bad\n");
+    assert_eq!(home.grey(&["task", "logs", "t3", "--follow"]).text, "bad\n");
 }
 
 #[test]

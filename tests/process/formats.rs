@@ -2,6 +2,7 @@
 
 use grey_testkit::Home;
 use grey_testkit::RunsGrey;
+use grey_testkit::user::User;
 use serde_json::Value;
 
 /// A home in which j1 has three tasks, the second of which failed, and j2 one that succeeded.
@@ -145,7 +146,10 @@ fn rerun_selects_failed_all_or_named_tasks() {
         let created = home.json(&[&["job", "rerun", "j1"], arguments].concat());
         let job = created["job"].as_str().unwrap().to_owned();
         home.grey(&["job", "wait", &job]);
-        (created["tasks"].as_u64().unwrap(), home.grey(&["job", "logs", &job]).text)
+        assert_eq!(home.grey(&["job", "logs", &job]).text, "0\n1\n2\n");
+        let own =
+            home.runs(&format!("for t in $(grey task list --job {job} -o name); do grey logs $t; done"));
+        (created["tasks"].as_u64().unwrap(), own)
     };
     assert_eq!(again(&[]), (1, "1\n".to_owned()));
     assert_eq!(again(&["--failed"]), (1, "1\n".to_owned()));

@@ -147,7 +147,7 @@ fn large_output_whose_absolute_path_is_too_long_is_left_out() {
     let home = Home::new();
     let make = "cd $GREY_OUT; echo >a; for n in $(seq 20); do d=$(printf %0200d $n); mkdir $d; cd -P $d; done; \
                 seq 50000 >$(printf %070d 0)";
-    check(&home.grey(&["run", "--out", "**", "--", "sh", "-c", make]), 0, "has a path above 40");
+    check(&home.grey(&["run", "--out", "**", "--", "sh", "-c", make]), 125, "has a path above 40");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn odd_output_is_left_out_and_others_are_kept() {
     let home = Home::new();
     let make = "cd $GREY_OUT; echo a >a; ln -s a latest; ln a same; mkfifo pipe; ln -s /etc/passwd outside";
     let ran = home.grey(&["run", "--out", "*", "--results", "r", "--", "sh", "-c", make]);
-    check(&ran, 0, "left out: the output `outside` is a symbolic link");
+    check(&ran, 125, "left out: the output `outside` is a symbolic link");
     assert!(ran.errors.contains("`pipe` is a named pipe"), "{}", ran.errors);
     for name in ["a", "latest", "same"] {
         assert_eq!(std::fs::read_to_string(home.path("r").join(name)).unwrap(), "a\n", "{name}");

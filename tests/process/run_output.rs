@@ -78,13 +78,11 @@ fn run_ends_with_125_when_repeated_output_differs() {
     let ran = run_repeated(&home, &[], "one\\n", "two\\n");
     assert_eq!((ran.status, ran.text.as_str()), (125, "one\n"), "{}", ran.errors);
     assert!(
-        ran.errors.contains("attempt 2 of task t1") && ran.errors.contains("grey task logs t1"),
+        ran.errors.contains("attempt 2 of task t1") && ran.errors.contains("`grey run --buffered`"),
         "{}",
         ran.errors
     );
-    // The task itself continues, and its output can be read.
-    home.ok(&["task", "wait", "t1"]);
-    assert_eq!(home.grey(&["task", "logs", "t1"]).text, "two\n");
+    assert_ne!(home.json(&["task", "status", "t1"])["state"], "running");
 }
 
 #[test]
@@ -249,14 +247,14 @@ fn output_reaches_a_non_blocking_pipe_whole() {
 }
 
 #[test]
-fn quiet_run_says_why_it_has_no_result_and_that_its_task_continues() {
+fn quiet_run_says_why_it_has_no_result_and_what_becomes_of_its_task() {
     let home = Home::new();
     assert_eq!(home.grey(&["run", "--", "false"]).status, 1);
     let ran = home.grey(&["run", "-q", "--after", "j1", "--", "true"]);
     assert!(ran.status == 130 && ran.errors.contains("t2 cancelled"), "{ran:?}");
     let mut command = home.command(&["run", "-q", "--", "sh", "-c", "echo x; sleep 600"]);
     let ran = Ran::of(command.stdout(File::create("/dev/full").unwrap()).output().unwrap());
-    assert!(ran.status == 125 && ran.errors.contains("t3 continues"), "{ran:?}");
+    assert!(ran.status == 125 && ran.errors.contains("t3 is cancelled"), "{ran:?}");
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn task_gets_items_and_texts_as_typed() {
 #[test]
 fn check_prints_all_problems_and_submits_nothing() {
     let home = Home::new();
-    let text = "version: 1\ntask:\n- run: make all\n  memory: 512M\n  retries: 3\n- command: echo hi\n";
+    let text = "version: 1\ntask:\n- run: make all\n  memory: 512M\n  retries: 3\n- command: { echo: hi }\n";
     std::fs::write(home.path("job.yaml"), text).unwrap();
     let ran = home.grey(&["submit", "--check", "job.yaml"]);
     assert_eq!(ran.status, 1);
@@ -143,12 +143,12 @@ fn junit_report_of_a_rerun_keeps_the_indexes_of_an_array() {
 fn files_of_one_name_for_one_directory_are_refused_before_any_task_runs() {
     let home = Home::new();
     let text = "version = 1\n[[task]]\nname = \"part\"\ncount = 3\noutputs = [\"result.txt\"]\ncommand = [\"true\"]\n\
-                [[task]]\ninputs = [{ from = \"part\", to = \"in\" }]\ncommand = [\"true\"]\n";
+                [[task]]\ninputs = [{ from = \"part\", to = \".\" }]\ncommand = [\"true\"]\n";
     std::fs::write(home.path("job.toml"), text).unwrap();
     let ran = home.grey(&["submit", "job.toml"]);
     assert_eq!(ran.status, 2);
     let said = "line 8, task 2, `inputs`: 3 tasks `part` leave a file `result.txt` each";
-    assert!(ran.errors.contains(said) && ran.errors.contains("result-$GREY_INDEX.txt"), "{}", ran.errors);
+    assert!(ran.errors.contains(said) && ran.errors.contains("to = \"part\""), "{}", ran.errors);
 }
 
 #[test]

@@ -124,8 +124,10 @@ fn tenant_token_accesses_only_its_tenant() {
 fn only_submitters_of_the_tenant_can_show_the_secrets_behind_a_proof() {
     let site = Site::new();
     let red = site.token("r", "submitter", Some("red"));
-    let ran = site
-        .as_bearer(&red, &["run", "-q", "--cache", "--env", "PIN=4711", "--proof", "p.json", "--", "true"]);
+    let ran = site.as_bearer(
+        &red,
+        &["run", "-q", "--cache", "--env", "PIN=4711", "--proof", "p.json", "--out", "a", "touch", "a"],
+    );
     assert_eq!(ran.status, 0, "{}", ran.errors);
     let ran = site.as_bearer(&red, &["task", "exec-key", "t3", "--json"]);
     let shown: Value = serde_json::from_str(&ran.text).unwrap();
@@ -133,11 +135,11 @@ fn only_submitters_of_the_tenant_can_show_the_secrets_behind_a_proof() {
     let verified = |pin: &str, salt: &[&str]| {
         let key = grey_proof::exec_key(&grey_proof::ExecInputs {
             executor: "process",
-            command: &["true".to_owned()],
+            command: &["touch".to_owned(), "a".to_owned()],
             environment: &[("PIN".to_owned(), pin.to_owned())],
             stdin: None,
             inputs: &[],
-            outputs: &[],
+            outputs: &["a".to_owned()],
         });
         let key = key.to_string();
         site.home.grey(&[&["verify", "p.json", "--exec-key", &key], salt].concat()).status

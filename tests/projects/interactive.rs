@@ -81,12 +81,12 @@ fn shell_goes_on_after_a_restart_of_the_server() {
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     let mut terminal = Terminal::with(cluster.command(&["shell", "--disconnect", "5m"]));
-    terminal.read_until("t1 ~");
+    terminal.read_until("t1 work");
     ask(&mut terminal, "kept=41; echo is$kept\r", "is41");
     cluster.kill_9("s1");
     terminal.read_until("disconnected");
     cluster.start_server("s1");
-    terminal.read_until("t1 ~");
+    terminal.read_until("t1 work");
     terminal.type_keys(b"exit $kept\r");
     assert!(terminal.echoes_after_end(41));
 }

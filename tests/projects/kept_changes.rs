@@ -1,10 +1,10 @@
 //! The files that come back unasked.
 
 use grey_testkit::author::Author;
-use grey_testkit::user::{User, assert_has};
+use grey_testkit::user::User;
 
 #[test]
-fn task_keeps_its_changes_unasked_and_succeeds_if_they_do_not_fit() {
+fn task_keeps_its_changes_unasked_and_fails_if_they_do_not_fit_a_quota() {
     let user = Author::new();
     let job = |task: &str| user.write("job.toml", &format!("version = 2\n[[task]]\nproject = '.'\n{task}"));
     job("command = ['sh', '-c', 'echo fit > model']");
@@ -19,7 +19,7 @@ fn task_keeps_its_changes_unasked_and_succeeds_if_they_do_not_fit() {
     let ran = user.home.tries(&format!("cd app; {limit}"));
     assert!(ran.status != 0 && ran.errors.contains("64 MiB"), "{ran:?}");
     job("command = ['sh', '-c', 'truncate -s 70M big; echo 1 > small; mkdir ~/.hidden; echo 1 > ~/plot']");
-    let ran = user.exits(0, "grey submit -q job.toml --wait");
-    assert_has(&ran.errors, &["`big`", "~/plot"]);
-    assert!(!ran.errors.contains("hidden"), "{ran:?}");
+    user.exits(1, "grey submit -q job.toml --wait");
+    user.says(0, "grey task result --results ../c", "`big` does not fit");
+    user.prints("cd ../c; find * -type f ! -name .gitignore | sort", "grey-kept/home/plot\nsmall\n");
 }

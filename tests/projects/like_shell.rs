@@ -17,13 +17,14 @@ fn removal_spares_edited_files_and_those_of_a_failed_run() {
     user.exits(0, "grey init; mkdir ../far; touch a b c ../far/d; ln -s ../far far; grey init --send=far");
     user.says(1, "grey run sh -c 'rm a; false'; test -e a", "`a`");
     user.says(124, "grey run -q --timeout 2s sh -c 'rm a; sleep 600'", "stay in your project: `a`");
-    let ran = user.exits(0, &format!("grey run -q sh -c 'rm a b; mv c sub/e; echo edit > {top}/b'"));
+    let ran = user.exits(125, &format!("grey run -q sh -c 'rm a b; mv c sub/e; echo edit > {top}/b'"));
     assert_has(&ran.errors, &["has removed `a`", "has removed `b`; yours stays"]);
     user.prints("cat b; ls grey-kept/1/removed sub", "edit\ngrey-kept/1/removed:\na\nc\n\nsub:\ne\n");
-    user.prints("grey run --project . --results . rm far/d; ls ../far", "d\n");
+    user.says(125, "grey run --project . --results . rm far/d", "`far/d`; yours stays");
+    user.prints("ls ../far", "d\n");
     // A directory with a file that was not sent stays, and is not the newest one.
     user.exits(0, "mkdir -p runs/1; touch runs/1/model runs/1/log; echo log > .greyignore");
-    user.says(0, "grey run -q sh -c 'mkdir runs/2; rm -r runs/1'", "`runs/1`; yours stays");
+    user.says(0, "grey run -q sh -c 'mkdir runs/2; rm -r runs/1'", "`runs/1`; your files there");
     user.prints("ls -t runs", "2\n1\n");
     user.prints("grey run --out sub sh -c 'rm b sub/e; touch sub/f'; ls b sub", "b\n\nsub:\nf\n");
 }

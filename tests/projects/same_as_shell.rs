@@ -6,7 +6,7 @@ use grey_testkit::author::Author;
 use crate::isolation::plain_copy::Random;
 
 /// Each has a step that prepares the project or the shell, and a line of the script that depends on it. `#` is a number.
-const FEATURES: [(&str, &str); 12] = [
+const FEATURES: [(&str, &str); 15] = [
     ("export RATE=#", "echo ${RATE:-none}"),
     ("export SERVICE_TOKEN=hush#", "echo ${#SERVICE_TOKEN}"),
     ("mkdir data; seq # > data/a; echo data >> .gitignore", "cat data/* | wc -l"),
@@ -22,6 +22,9 @@ const FEATURES: [(&str, &str); 12] = [
         "make -s; cat target",
     ),
     ("echo # > secret", "chmod 600 secret; (umask 077; mkdir -p made; echo > made/file)"),
+    ("echo # > made", "echo more >> made; mkdir -p new/empty; cp made new/copy"),
+    ("seq # > lines", "exec 3> late; (sleep 1.2; cat lines >&3) &"),
+    ("echo # > linked", "ln -s linked to-linked; chmod +x linked"),
 ];
 const STARTS: [&str; 4] = [
     "grey run sh script.sh",
@@ -29,8 +32,9 @@ const STARTS: [&str; 4] = [
     "echo script.sh | grey map sh",
     "job=$(grey submit job.toml --wait -o name); grey job logs $job 2>&-",
 ];
-/// Prints the private entries of the project.
-const PRIVATE: &str = "find . -mindepth 1 -name .git -prune -o ! -perm /077 -print | sort";
+/// Prints the private entries of the project, and the files that the script has written.
+const FILES: &str = "find . -mindepth 1 -name .git -prune -o ! -perm /077 -print | sort; \
+                     cat late new/copy to-linked 2>&- || true; find . -name empty -o -name linked -perm -100";
 const JOB: &str = "version = 2\n[[task]]\nproject = '.'\ncommand = ['sh', 'script.sh']\n";
 
 #[test]
@@ -52,18 +56,18 @@ fn generated_script_gives_the_result_of_a_shell_or_fails_with_a_remedy() {
             }
         }
         for start in STARTS {
-            // Only `run` passes its input on, and returns files into the project.
-            let is_run = start.starts_with("grey run");
-            if !is_run && setup.contains("exec <") {
+            // Only `run` passes its input on.
+            if !start.starts_with("grey run") && setup.contains("exec <") {
                 continue;
             }
-            let afterwards = if is_run { PRIVATE } else { "true" };
+            let afterwards = if start.contains("submit") { "true" } else { FILES };
             let prepared = format!("rm -rf {case}; {setup}; cp ../../script.sh ../../job.toml .");
             user.write("script.sh", &script);
             user.write("job.toml", JOB);
-            let expected = user.exits(0, &format!("{prepared}; sh script.sh; {afterwards}")).text;
-            let ran =
-                Ran::of(user.command(&format!("{prepared}; {start} && {afterwards}")).output().unwrap());
+            let expected = user.exits(0, &format!("{prepared}; sh script.sh | cat; {afterwards}")).text;
+            let ran = Ran::of(
+                user.command(&format!("{prepared}; {start} && {{ {afterwards}; }}")).output().unwrap(),
+            );
             if ran.status == 0 {
                 assert_eq!(ran.text, expected, "{setup}; {start}\n{}", ran.errors);
                 same += 1;

@@ -50,7 +50,7 @@ fn files_of_a_cancelled_job_come_back_and_are_no_result() {
     // When: the first stage of a file of version 2 is cancelled, and its results are fetched at once.
     submit(2, "t1");
     home.ok(&["task", "cancel", "t1"]);
-    let ran = home.grey(&["job", "result", "j1", "--results", "r"]);
+    let ran = home.grey(&["job", "result", "j1", "--by-task", "--results", "r"]);
     assert_eq!(read_to_string(home.path("r/t1/out/saved")).ok().as_deref(), Some("last\n"), "{ran:?}");
     // Then: it has no result and no proof, and the next stage gets nothing.
     let task = home.get::<TaskStatus>("/v1/tasks/t1").unwrap();

@@ -100,3 +100,18 @@ fn directories_above_declared_outputs_exist_unless_the_task_makes_them() {
         "1\n",
     );
 }
+
+#[test]
+fn cached_task_misses_when_the_project_gets_a_file_that_it_has_looked_for() {
+    let user = Author::new();
+    user.write("s.sh", "cat option 2>&- || echo default\n");
+    user.prints("git init -q; grey run --cache --in s.sh sh s.sh", "default\n");
+    user.says(0, "touch other; grey run --cache --in s.sh sh s.sh", "cache hit");
+    user.says(125, "echo real > option; grey run --cache --in s.sh sh s.sh", "has looked for `option`");
+}
+
+#[test]
+fn directory_that_a_command_names_is_not_created_for_it() {
+    let user = Author::new();
+    user.prints("git init -q; touch sub/a; grey run --cache --out 'copy/**' cp -r sub copy; ls copy", "a\n");
+}

@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 # The few texts let different versions of a file be equal by chance.
 TEXTS = "123"
-MODES = ["600", "644", "654", "664", "700", "744", "755"]
+# Only the command line carries the privacy of a file to its task and back, so no mode is private.
+MODES = ["640", "644", "654", "664", "750", "744", "755"]
 MARKS = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"]
 # The command line leaves a directory of results out of the project, and Python does so only if a rule ignores it.
 RESULTS = "out"

@@ -58,7 +58,8 @@ def fetch_by_command_line(top: Path, step: Run) -> tuple[bool, str]:
     flags += [f"--optional-out={pattern}" for pattern in step.outputs if step.outputs != ["**"]]
     flags += [f"--in={source}" for source in step.inputs]
     ran = run("run", *flags, "--", *command_of(top, step), cwd=top)
-    assert ran.returncode == 0 or (ran.returncode == CONFLICT_STATUS and "from-task" in ran.stderr), ran.stderr
+    has_kept_removed_file = ran.returncode == 1 and "yours stays, because" in ran.stderr
+    assert ran.returncode == 0 or has_kept_removed_file or (ran.returncode == CONFLICT_STATUS and "from-task" in ran.stderr), ran.stderr
     return ran.returncode == CONFLICT_STATUS, ran.stderr
 
 
@@ -110,6 +111,9 @@ def test_both_clients_leave_the_same_files_and_warnings(client, tmp_path, caplog
             has_conflict = fetch_by_python(client, ours, step)
         found = outcome(ours.parent, caplog.text, has_conflict=has_conflict)
         has_conflict, messages = command.result()
+        if "/removed" in messages or "/outdated" in messages or "yours stays, because" in messages:
+            # A call removes no file, so the projects differ from here on.
+            break
         expected = outcome(theirs.parent, messages, has_conflict=has_conflict)
         names = sorted(name for name in found | expected if found.get(name) != expected.get(name))
         differences = [f"{name}: Python {found.get(name)}, command line {expected.get(name)}" for name in names]

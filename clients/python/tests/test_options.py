@@ -19,6 +19,7 @@ UNITS = json.loads(
 )
 # The executor sets these members itself, or they make no sense for a call.
 WITHOUT_OPTION = {
+    "absent_files",
     "after",
     "after_any",
     "allow_empty",
@@ -26,6 +27,7 @@ WITHOUT_OPTION = {
     "channel",
     "columns",
     "command",
+    "commit",
     "count",
     "executor",
     "first_item",
@@ -41,13 +43,17 @@ WITHOUT_OPTION = {
     "list_changes",
     "name",
     "no_index",
+    "offered_input",
+    "output_directories",
     "output_paths",
     "placeholders",
     "placeholders_everywhere",
+    "private_inputs",
     "purge_download_cache",
     "requeue",
     "resume",
     "stdin",
+    "time_order",
     "verify",
     "warn_before_ms",
     "warn_signal",

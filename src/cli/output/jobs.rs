@@ -1,7 +1,7 @@
 //! The state of jobs, in words and as a table.
 
 use grey_api::JobStatus;
-use grey_client::waiting::job::{STOPPING, is_stopping};
+use grey_client::outcome::{STOPPING, is_stopping};
 use grey_client::{Reporter, harmless, units};
 
 use super::streams::{Output, table};

@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use grey_api::{Client, ContentStatus, OUTAGE_PAUSE, StreamName, TaskResult, calls};
 use grey_client::connection::retry::BROKEN_RETRIES;
 use grey_client::error::{Error, RUN_FAILED};
@@ -15,6 +16,8 @@ use grey_client::{NoticeKind, Reporter, harmless};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
+use super::logs::lacks_order;
+use super::streams::streams_are_joined;
 use super::transcript::{Differs, Transcript};
 use super::{Output, write_fully};
 
@@ -60,8 +63,10 @@ impl<'a> LiveOutput<'a> {
         let place = Place { client, task, output, stdout_is_terminal, resumes, announced: Cell::new(0) };
         let streams = if output.is_for_programs() {
             vec![Copy::new(StreamName::Stderr)]
+        } else if streams_are_joined() {
+            vec![Copy::new(StreamName::Combined)]
         } else {
-            vec![Copy::new(StreamName::Stderr), Copy::new(StreamName::Stdout)]
+            Copy::apart()
         };
         LiveOutput { place, streams }
     }
@@ -70,30 +75,50 @@ impl<'a> LiveOutput<'a> {
     pub async fn follow(&mut self) -> Result<(), Error> {
         tokio::time::sleep(FOLLOW_AFTER).await;
         let place = &self.place;
-        match self.streams.as_mut_slice() {
-            [stderr, stdout] => {
-                tokio::try_join!(stderr.follow(place), stdout.follow(place)).map(|((), ())| ())
-            }
-            streams => {
-                for stream in streams {
-                    stream.follow(place).await?;
-                }
-                Ok(())
+        if let [stream] = self.streams.as_mut_slice() {
+            match stream.follow(place).await {
+                Err(error) if lacks_order(error.refusal.as_deref()) => self.streams = Copy::apart(),
+                followed => return followed,
             }
         }
+        try_join_all(self.streams.iter_mut().map(|stream| stream.follow(place))).await.map(drop)
     }
 
     /// Prints the rest of the result's output.
     pub async fn complete(&mut self, result: &TaskResult) -> Result<(), Error> {
+        if let [stream] = self.streams.as_mut_slice() {
+            match stream.complete(&self.place, result).await {
+                Err(error) if lacks_order(error.refusal.as_deref()) => self.streams = Copy::apart(),
+                completed => return completed,
+            }
+        }
         for stream in &mut self.streams {
-            let content = if stream.stream == StreamName::Stdout { &result.stdout } else { &result.stderr };
-            stream.complete(&self.place, result.attempt, content).await?;
+            stream.complete(&self.place, result).await?;
         }
         Ok(())
     }
 }
 
 impl Copy {
+    fn apart() -> Vec<Copy> {
+        vec![Copy::new(StreamName::Stderr), Copy::new(StreamName::Stdout)]
+    }
+
+    /// Whether the printed output is that of a result.
+    fn has_printed(&self, result: &TaskResult) -> bool {
+        let is = |content: &ContentStatus| self.transcript.is_content(content.size_bytes, &content.digest);
+        match self.stream {
+            StreamName::Stdout => is(&result.stdout),
+            StreamName::Stderr => is(&result.stderr),
+            // No digest covers both streams.
+            StreamName::Combined => {
+                (self.attempt == result.attempt || self.attempt == 0)
+                    && self.transcript.has_caught_up()
+                    && self.transcript.offset() == result.stdout.size_bytes + result.stderr.size_bytes
+            }
+        }
+    }
+
     fn new(stream: StreamName) -> Copy {
         Copy {
             stream,
@@ -127,10 +152,13 @@ impl Copy {
             };
             let logs = calls::get_task_logs(place.task).stream(self.stream);
             // After any failure, the end of the task completes the output.
-            let Ok(mut body) = place.client.follow(logs.follow(true).after(after).offset(offset)).await
-            else {
-                tokio::time::sleep(OUTAGE_PAUSE).await;
-                continue;
+            let mut body = match place.client.follow(logs.follow(true).after(after).offset(offset)).await {
+                Ok(body) => body,
+                Err(error) if lacks_order(error.problem()) => return Err(error.into()),
+                Err(_) => {
+                    tokio::time::sleep(OUTAGE_PAUSE).await;
+                    continue;
+                }
             };
             // Without an attempt, the task has ended.
             let Some(attempt) = body.attempt() else { return Ok(()) };
@@ -162,15 +190,11 @@ impl Copy {
         Ok(())
     }
 
-    async fn complete(
-        &mut self,
-        place: &Place<'_>,
-        attempt: u32,
-        content: &ContentStatus,
-    ) -> Result<(), Error> {
+    async fn complete(&mut self, place: &Place<'_>, result: &TaskResult) -> Result<(), Error> {
+        let attempt = result.attempt;
         self.end_write(place).await?;
         let mut retries = 0..BROKEN_RETRIES;
-        while self.has_reader(place) && !self.transcript.is_content(content.size_bytes, &content.digest) {
+        while self.has_reader(place) && !self.has_printed(result) {
             if attempt != self.attempt {
                 self.begin(place, attempt).await;
             }
@@ -201,7 +225,7 @@ impl Copy {
         };
         if !new.is_empty() {
             let (stream, new) = (self.stream, new.to_vec());
-            let is_for_terminal = if stream == StreamName::Stdout {
+            let is_for_terminal = if stream != StreamName::Stderr {
                 place.stdout_is_terminal
             } else {
                 io::stderr().is_terminal()
@@ -212,7 +236,7 @@ impl Copy {
                 static WRITING: Mutex<()> = Mutex::new(());
                 let _alone = WRITING.lock();
                 match stream {
-                    StreamName::Stdout => write_fully(io::stdout().lock(), &new),
+                    StreamName::Stdout | StreamName::Combined => write_fully(io::stdout().lock(), &new),
                     StreamName::Stderr => write_fully(io::stderr().lock(), &new),
                 }
             }));
@@ -224,7 +248,7 @@ impl Copy {
         let Some(writing) = &mut self.writing else { return Ok(()) };
         let written = writing.await.unwrap_or_else(|error| Err(error.into()));
         self.writing = None;
-        if self.stream == StreamName::Stdout { place.output.after_stdout(written) } else { Ok(()) }
+        if self.stream == StreamName::Stderr { Ok(()) } else { place.output.after_stdout(written) }
     }
 
     /// Announces an attempt whose output differs from the printed one, or fails if stdout cannot tell them apart.
@@ -239,10 +263,8 @@ impl Copy {
                 "attempt {attempt} of task {task} writes other output than the attempt before it, whose output is \
                  already on stdout{end}"
             ));
-            return Err(Error { exit_status: RUN_FAILED, tells_fate: true, ..error }.hint(format!(
-"the task continues: `grey task wait {task}`, then `grey task logs {task}`; `grey run --buffered` \
-                 prints only the output of the last attempt"
-            )));
+            return Err(Error { exit_status: RUN_FAILED, tells_fate: true, ..error }
+                .hint("`grey run --buffered` prints only the output of the last attempt"));
         }
         if place.announced.replace(attempt) != attempt {
             let how = if place.resumes {

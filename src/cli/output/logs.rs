@@ -2,43 +2,86 @@
 
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClientError, Patience, StreamName, TaskStatus, calls};
+use grey_api::{Client, ClientError, Patience, Problem, StreamName, TaskResult, TaskStatus, calls};
 use grey_client::Reporter;
 use grey_client::connection::names::Selection;
 use grey_client::connection::retry::{BROKEN_RETRIES, has_ended};
 use grey_client::connection::stop_signals::interrupts_while_printing;
 use grey_client::error::{Error, INTERRUPTED};
 use grey_client::results::expired::Expired;
+use grey_client::results::last_lines::start_of_last_lines;
 use grey_client::results::task_results::task_page;
 
 use super::Output;
+use super::streams::streams_are_joined;
 
 /// A stream of a task, and the stream of this process on which it is printed.
 #[derive(Debug, Clone, Copy)]
 pub struct Route {
     from: StreamName,
-    to: StreamName,
+    is_for_stderr: bool,
+    /// The number of last lines with which the output begins.
+    tail: Option<u64>,
+}
+
+/// Whether a cluster has refused to show both streams as one, because it has not recorded their order.
+pub(super) fn lacks_order(problem: Option<&Problem>) -> bool {
+    problem.is_some_and(|problem| problem.field.as_deref() == Some("stream"))
 }
 
 impl Route {
-    /// Both streams, each on its own; or only stderr, which is the result then.
-    pub fn of(only_stderr: bool) -> &'static [Route] {
-        const STDOUT: Route = Route { from: StreamName::Stdout, to: StreamName::Stdout };
-        const STDERR: Route = Route { from: StreamName::Stderr, to: StreamName::Stderr };
+    /// Both streams, as one if they lead to the same place; or only stderr, which is the result then.
+    pub fn of(only_stderr: bool, tail: Option<u64>) -> Vec<Route> {
+        let route = |from| Route { from, is_for_stderr: false, tail };
         if only_stderr {
-            &[Route { from: StreamName::Stderr, to: StreamName::Stdout }]
+            vec![route(StreamName::Stderr)]
+        } else if streams_are_joined() {
+            vec![route(StreamName::Combined)]
         } else {
-            &[STDOUT, STDERR]
+            route(StreamName::Combined).apart().to_vec()
+        }
+    }
+
+    fn apart(self) -> [Route; 2] {
+        [
+            Route { from: StreamName::Stdout, ..self },
+            Route { from: StreamName::Stderr, is_for_stderr: true, ..self },
+        ]
+    }
+
+    fn size_bytes(self, result: &TaskResult) -> u64 {
+        match self.from {
+            StreamName::Stdout => result.stdout.size_bytes,
+            StreamName::Stderr => result.stderr.size_bytes,
+            StreamName::Combined => result.stdout.size_bytes + result.stderr.size_bytes,
         }
     }
 
     fn print(self, bytes: &[u8], output: &Output) -> Result<(), Error> {
-        match self.to {
-            StreamName::Stdout => output.bytes(bytes),
-            StreamName::Stderr => {
-                output.error_bytes(bytes);
-                Ok(())
-            }
+        if self.is_for_stderr {
+            output.error_bytes(bytes);
+            return Ok(());
+        }
+        output.bytes(bytes)
+    }
+
+    /// The attempt and the offset at which the output begins, if it has only the last lines of a task that has started.
+    async fn start(
+        self,
+        client: &Client,
+        task: &str,
+        attempt: Option<u32>,
+    ) -> Result<Option<(u32, u64)>, Error> {
+        let Some(lines) = self.tail else { return Ok(None) };
+        let status = client.call(calls::get_task(task)).await?;
+        let number = attempt.unwrap_or(status.attempt);
+        let size_bytes =
+            status.result.filter(|result| result.attempt == number).map(|result| self.size_bytes(&result));
+        let logs = calls::get_task_logs(task).stream(self.from).attempt(attempt);
+        match start_of_last_lines(client, logs, size_bytes, lines).await {
+            Ok(offset) => Ok(Some((number, offset))),
+            Err(error) if matches!(error.code, Some("not_found" | "not_ended")) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 }
@@ -65,8 +108,28 @@ async fn print_stream(
     attempt: Option<u32>,
     output: &Output,
 ) -> Result<(), Error> {
+    match copy_stream(client, task, route, attempt, output).await {
+        Err(error) if lacks_order(error.refusal.as_deref()) => {
+            for route in route.apart() {
+                copy_stream(client, task, route, attempt, output).await?;
+            }
+            Ok(())
+        }
+        copied => copied,
+    }
+}
+
+async fn copy_stream(
+    client: &Client,
+    task: &str,
+    route: Route,
+    attempt: Option<u32>,
+    output: &Output,
+) -> Result<(), Error> {
     let logs = calls::get_task_logs(task).stream(route.from).attempt(attempt);
-    let (mut body, mut offset, mut retries) = (client.open(logs.clone()).await?, 0, 0..BROKEN_RETRIES);
+    let mut offset = route.start(client, task, attempt).await?.map_or(0, |(_, offset)| offset);
+    let mut body = client.open(logs.clone().offset(Some(offset).filter(|offset| *offset > 0))).await?;
+    let mut retries = 0..BROKEN_RETRIES;
     loop {
         match body.next().await {
             Ok(None) => break,
@@ -98,10 +161,7 @@ pub async fn print_one_of_many(
 ) -> Result<(), Error> {
     let of_result = task.result.as_ref().filter(|result| result.attempt == task.attempt);
     for route in routes {
-        let size_bytes = of_result.map(|result| match route.from {
-            StreamName::Stdout => result.stdout.size_bytes,
-            StreamName::Stderr => result.stderr.size_bytes,
-        });
+        let size_bytes = of_result.map(|result| route.size_bytes(result));
         // Without a result, a task that has run can still have output.
         if size_bytes == Some(0) || task.attempt == 0 || expired.is_deleted() {
             continue;
@@ -205,6 +265,9 @@ async fn copy_followed(
 /// Prints a stream while it is written, attempt after attempt. Resumes a broken stream at the same position.
 async fn follow_one(client: &Client, source: (&str, Route, bool), output: &Output) -> Result<(), Error> {
     let (mut followed, mut in_vain, mut in_touch) = (Followed::default(), 0, false);
+    if let Some((attempt, offset)) = source.1.start(client, source.0, None).await? {
+        followed = Followed { after: attempt.saturating_sub(1), attempt, offset };
+    }
     loop {
         let (before, asked) = (followed, Instant::now());
         let copied = copy_followed(client, source, &mut followed, output).await?;
@@ -245,15 +308,16 @@ async fn until_stopped(
 }
 
 async fn follow_streams(client: &Client, task: &str, routes: &[Route], output: &Output) -> Result<(), Error> {
-    if let [first, second] = routes {
-        let (first, second) = ((task, *first, true), (task, *second, false));
-        return tokio::try_join!(follow_one(client, first, output), follow_one(client, second, output))
-            .map(drop);
-    }
-    for route in routes {
-        follow_one(client, (task, *route, true), output).await?;
-    }
-    Ok(())
+    let [first, second] = match *routes {
+        [first, second] => [first, second],
+        [route] => match follow_one(client, (task, route, true), output).await {
+            Err(error) if lacks_order(error.refusal.as_deref()) => route.apart(),
+            followed => return followed,
+        },
+        _ => return Ok(()),
+    };
+    let (first, second) = ((task, first, true), (task, second, false));
+    tokio::try_join!(follow_one(client, first, output), follow_one(client, second, output)).map(drop)
 }
 
 /// Whether all output of a task is stored.
@@ -291,6 +355,16 @@ async fn follow_tasks(
     output: &Output,
 ) -> Result<(), Error> {
     let (mut from, expired) = (None, Expired::default());
+    if selection.set().has_reruns() {
+        for task in selection.set().tasks(client).await?.iter().filter(|task| selection.has(task)) {
+            if has_all_output(task) {
+                print_one_of_many(client, task, routes, &expired, output).await?;
+            } else {
+                follow_streams(client, &task.id, routes, output).await?;
+            }
+        }
+        return expired.finish();
+    }
     loop {
         let listed = Instant::now();
         let list = client.call(task_page(&selection.job, None, from.as_deref())).await?;

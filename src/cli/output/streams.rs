@@ -9,7 +9,8 @@ use grey_api::{Observer, SlowResponse};
 use grey_client::connection::stop_signals::is_stopping;
 use grey_client::error::Error;
 use grey_client::system::{is_in_foreground, takes_escape_codes, window_size};
-use grey_client::{Bar, Listener, Notice, Reporter, Severity, harmless};
+use grey_client::{Bar, Listener, Notice, NoticeKind, Reporter, Severity, harmless};
+use parking_lot::Mutex;
 use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
 
@@ -65,6 +66,10 @@ pub struct Output {
     is_mid_line: AtomicBool,
     /// Whether a line for stderr has waited in vain after a signal.
     is_stderr_stalled: AtomicBool,
+    /// Whether a notice has said that results are incomplete or outdated.
+    has_incomplete_results: AtomicBool,
+    /// The notices of a run that is going well, which its user needs only if it fails.
+    held: Mutex<Option<Vec<(NoticeKind, String)>>>,
 }
 
 /// A result about one thing, with its identifier.
@@ -79,6 +84,23 @@ impl<'a, T> About<'a, T> {
     pub fn new(id: &'a str, what: &'a T) -> About<'a, T> {
         About { id, what }
     }
+}
+
+/// Whether stdout and stderr lead to one terminal, pipe or file, whose reader sees the order between them.
+#[cfg(unix)]
+pub fn streams_are_joined() -> bool {
+    use std::os::fd::{AsFd, BorrowedFd};
+    use std::os::unix::fs::MetadataExt;
+    let identity = |stream: BorrowedFd<'_>| {
+        let facts = std::fs::File::from(stream.try_clone_to_owned().ok()?).metadata().ok()?;
+        Some((facts.dev(), facts.ino()))
+    };
+    identity(io::stdout().as_fd()).is_some_and(|own| Some(own) == identity(io::stderr().as_fd()))
+}
+
+#[cfg(not(unix))]
+pub fn streams_are_joined() -> bool {
+    io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Writes and flushes bytes, also to a pipe that another process has made non-blocking.
@@ -127,7 +149,37 @@ impl Output {
             has_progress: no(),
             is_mid_line: no(),
             is_stderr_stalled: no(),
+            has_incomplete_results: no(),
+            held: Mutex::default(),
         }
+    }
+
+    pub fn has_incomplete_results(&self) -> bool {
+        self.has_incomplete_results.load(Ordering::Relaxed)
+    }
+
+    /// Keeps the steps of a command back from now on.
+    pub fn hold_steps(&self) {
+        *self.held.lock() = Some(Vec::new());
+    }
+
+    /// Prints the steps that were kept back: after a success as one line, and otherwise all of them.
+    pub fn release_steps(&self, is_success: bool) {
+        let mut held = self.held.lock().take().unwrap_or_default();
+        if !is_success {
+            return held.iter().for_each(|(_, text)| self.write_notice(text));
+        }
+        held.retain(|(kind, _)| *kind != NoticeKind::Status);
+        held.sort_by_key(|(kind, _)| *kind != NoticeKind::Summary);
+        let summary = Vec::from_iter(held.into_iter().map(|(_, text)| text));
+        if !summary.is_empty() {
+            self.write_notice(&summary.join("; "));
+        }
+    }
+
+    /// The most rows of a list; 0 for all. Only a table for people has a default.
+    pub fn row_limit(&self, given: Option<u64>, default: u64) -> u64 {
+        given.unwrap_or(if self.is_for_programs() { 0 } else { default })
     }
 
     /// Whether results are for programs, so that nothing else may stand on stdout.
@@ -315,9 +367,24 @@ impl Reporter for Output {
 
     /// Writes a line on stderr. Ignores a closed stderr.
     fn report(&self, notice: Notice<'_>) {
-        if is_shown(notice, self.quiet) {
-            self.write_notice(notice.text);
+        if notice.kind.is_about_incomplete_results() {
+            self.has_incomplete_results.store(true, Ordering::Relaxed);
         }
+        if !is_shown(notice, self.quiet) {
+            return;
+        }
+        // After a signal, the user waits for each step. A disturbance needs the steps before it.
+        if is_stopping() || notice.kind == NoticeKind::TaskDisturbed {
+            self.release_steps(false);
+        }
+        let can_wait = matches!(
+            notice.kind,
+            NoticeKind::Status | NoticeKind::Summary | NoticeKind::FilesMoved | NoticeKind::ClusterStarted
+        );
+        if can_wait && let Some(held) = &mut *self.held.lock() {
+            return held.push((notice.kind, notice.text.to_owned()));
+        }
+        self.write_notice(notice.text);
     }
 
     fn listener(&self) -> Listener {

@@ -66,8 +66,8 @@ NetworkName: TypeAlias = str
 NodeRoleName: TypeAlias = str
 
 
-# The fact that a note states. A result may be incomplete if it has a note of the kind `files_left_out`,
-# `files_removed` or `processes_killed`, or of a kind that the client does not know.
+# The fact that a note states. A result may be incomplete if it has a note of the kind `files_left_out` or
+# `processes_killed`, or of a kind that the client does not know.
 NoteKind: TypeAlias = str
 
 

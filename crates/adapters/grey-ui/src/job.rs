@@ -7,7 +7,8 @@ mod workers;
 use askama::Template;
 use axum::extract::{Path, Query};
 use axum::response::Response;
-use grey_api::{Contradiction, JobStages, JobStatus, TaskStatus, calls};
+use grey_api::reruns::JobSet;
+use grey_api::{Contradiction, JobStages, JobStatus, TaskList, TaskStatus, calls};
 use serde::Deserialize;
 
 use self::results::Results;
@@ -79,6 +80,8 @@ impl Shown {
 #[derive(Template)]
 #[template(path = "job.html")]
 struct JobPage {
+    /// The other jobs of its set of results.
+    others: Vec<String>,
     chrome: Chrome,
     job: JobStatus,
     icon: &'static str,
@@ -195,6 +198,26 @@ async fn shown(session: &Session, job: &JobStatus) -> Result<Option<Shown>, Fail
     Ok(Some(Shown::new(&task)).filter(|_| task.attempt > 0 || !task.ended()))
 }
 
+/// A page of the tasks of a job, each from its latest run.
+async fn listed(
+    session: &Session,
+    job: &JobStatus,
+    set: &JobSet,
+    query: &JobQuery,
+) -> Result<TaskList, Failure> {
+    let (state, from) = (filled(&query.state), filled(&query.from));
+    if !set.has_reruns() {
+        return session
+            .call(calls::list_job_tasks(&job.id).limit(TASKS_SHOWN as u64).state(state).from(from))
+            .await;
+    }
+    let mut tasks = set.tasks(&session.client).await?;
+    tasks.retain(|task| state.is_none_or(|state| task.state == state));
+    let start = tasks.iter().position(|task| Some(task.id.as_str()) == from).unwrap_or(0);
+    let next = tasks.get(start + TASKS_SHOWN).map(|task| task.id.clone());
+    Ok(TaskList { tasks: tasks.into_iter().skip(start).take(TASKS_SHOWN).collect(), next })
+}
+
 /// `GET /ui/jobs/{id}`.
 pub(crate) async fn show(
     session: Session,
@@ -203,12 +226,9 @@ pub(crate) async fn show(
 ) -> Result<Response, Failure> {
     let id_of_job = id(&job, 'j', "job")?;
     let (user, job) = tokio::try_join!(session.user(), session.call(calls::get_job(id_of_job)))?;
-    let tasks = calls::list_job_tasks(id_of_job)
-        .limit(TASKS_SHOWN as u64)
-        .state(filled(&query.state))
-        .from(filled(&query.from));
+    let mut set = JobSet::of(&session.client, &job).await?;
     let (list, stages, failures, waits, shown) = tokio::try_join!(
-        session.call(tasks),
+        listed(&session, &job, &set, &query),
         session.call(calls::list_job_stages(id_of_job)),
         failures::of_job(&session, &job),
         waits(&session, &job),
@@ -237,7 +257,9 @@ pub(crate) async fn show(
         state => grey(&["task", "list", "--job", &job.id, "--state", state]),
     };
     let end_ms = job.ended_at_ms.unwrap_or_else(now_ms);
+    set.jobs.retain(|other| *other != job.id);
     Ok(page(&JobPage {
+        others: set.jobs,
         icon,
         state,
         bar: progress(&needed.counts, needed.tasks.into()),

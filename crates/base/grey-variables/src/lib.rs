@@ -68,6 +68,7 @@ variables! {
             [remembered](files.md#when-a-file-counts-as-changed)",
         ENV_FILE: "the default of [`--env-file`](#files-with-variables), relative to the top of the project. A \
             project need not have that file.",
+        VERBOSE: "`1` prints every step of `grey run`, as `--verbose` does",
         NO_DEFAULTS: "`1` ignores the [defaults of a project](project-defaults.md)",
         IGNORED: "`send` or `leave` [decides](project-defaults.md#decisions) about all files and variables that Grey would \
             ask about, as `--ignored` does",

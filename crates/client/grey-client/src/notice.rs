@@ -10,6 +10,12 @@ pub struct Notice<'a> {
 pub enum NoticeKind {
     /// A step that is done or awaited, or advice on the next one.
     Status,
+    /// The reason why a task has not started yet.
+    Delay,
+    /// A part of the one line that ends a successful run.
+    Summary,
+    /// The command has started a local cluster, which outlives it.
+    ClusterStarted,
     /// A task file or a list of items may mean something else than its author intends.
     DoubtfulJob,
     /// A task gets other files, input or packages than the same command in a shell.
@@ -32,7 +38,7 @@ pub enum NoticeKind {
     NotCached,
     /// A proof shows less than the user may expect, or another run contradicts it.
     WeakEvidence,
-    /// Stored data is lost, or is about to be.
+    /// Data of the cluster is lost, or is about to be, by a step that an operator has asked for.
     DataLost,
     /// A part of the command has failed, and the rest continues.
     Failure,
@@ -49,10 +55,15 @@ pub enum Severity {
 }
 
 impl NoticeKind {
+    /// Whether it says that results are not what they seem. No command exits with 0 after such a notice.
+    pub fn is_about_incomplete_results(self) -> bool {
+        matches!(self, NoticeKind::ResultIncomplete | NoticeKind::ResultOutdated)
+    }
+
     pub fn severity(self) -> Severity {
         use NoticeKind::*;
         match self {
-            Status => Severity::Info,
+            Status | Delay | Summary | ClusterStarted => Severity::Info,
             DoubtfulJob | InputsDiffer | SettingIgnored | UnexpectedCluster | TaskDisturbed
             | ResultIncomplete | ResultOutdated | FilesMoved | PathsOfWorker | NotCached | WeakEvidence
             | DataLost | Failure | Prompt => Severity::Warning,

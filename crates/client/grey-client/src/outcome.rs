@@ -1,8 +1,15 @@
-//! The end of an attempt, in words.
+//! The end of an attempt or a job, in words.
 
-use grey_api::TaskResult;
+use grey_api::{JobStatus, NoteKind, TaskResult};
 
 use crate::{NoticeKind, Reporter, harmless, units};
+
+pub const STOPPING: &str = "cancelled tasks are still stopping, for at most their `stop_grace`";
+
+/// Whether a job has only cancelled tasks left, which still run on their workers.
+pub fn is_stopping(job: &JobStatus) -> bool {
+    !job.ended && job.counts.pending + job.counts.assigned + job.counts.running == 0
+}
 
 /// Why an attempt failed, in a few words.
 pub fn failure(outcome: &str, exit_code: u8) -> String {
@@ -26,7 +33,11 @@ pub fn outcome(result: &TaskResult) -> String {
 pub fn summarise(result: &TaskResult, reporter: &dyn Reporter) {
     let is_of_program = ["exited", "signaled"].contains(&result.outcome.as_str());
     let say = |text: &str| {
-        if is_of_program { reporter.note(text) } else { reporter.notify(NoticeKind::TaskDisturbed, text) }
+        if is_of_program {
+            reporter.notify(NoticeKind::Summary, text)
+        } else {
+            reporter.notify(NoticeKind::TaskDisturbed, text)
+        }
     };
     let outcome = outcome(result);
     if let Some(task) = &result.cached_from {
@@ -75,6 +86,8 @@ pub fn report_message(start: &str, result: &TaskResult, reporter: &dyn Reporter)
     let text = format!("{start}{}", harmless(&result.message));
     if result.has_lost_work() {
         reporter.notify(NoticeKind::ResultIncomplete, &text)
+    } else if result.notes.iter().any(|note| note.kind == NoteKind::NewFilesDropped) {
+        reporter.notify(NoticeKind::Summary, &text)
     } else {
         reporter.note(&text)
     }

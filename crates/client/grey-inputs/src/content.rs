@@ -33,6 +33,7 @@ use crate::privacy::Privacy;
 use crate::reading::{changed, check_size, digest_of, unreadable};
 use crate::times::{Times, modified_ns, order_of};
 use crate::used::SentDirectory;
+use crate::used::UsedEntry;
 
 /// Maximum number of files that a command passes to a task.
 const MAX_FILES: usize = 1_024;
@@ -322,7 +323,19 @@ impl Inputs {
     pub fn scripts_of(&self, task: &TaskRequest) -> Vec<(String, PathBuf)> {
         let is_separator = |letter: char| letter.is_whitespace() || "\"';|&()<>=".contains(letter);
         let words = task.command.iter().flat_map(|part| part.split(is_separator));
-        words.filter_map(|word| Some((word.to_owned(), self.script_at(task, word)?))).collect()
+        let mut names = Vec::new();
+        let mut is_module = false;
+        for word in words {
+            names.push(word.to_owned());
+            if word == "make" {
+                names.extend(["GNUmakefile", "makefile", "Makefile"].map(str::to_owned));
+            } else if is_module {
+                let path = word.replace('.', "/");
+                names.extend([format!("{path}.py"), format!("{path}/__main__.py")]);
+            }
+            is_module = word == "-m";
+        }
+        names.into_iter().filter_map(|name| self.script_at(task, &name).map(|path| (name, path))).collect()
     }
 
     /// The local source file that a word of a task's command names, if there is one.
@@ -444,6 +457,29 @@ impl Inputs {
         let used = self.local.used.borrow();
         let entries = used.directories.get(&SentDirectory::whole(project, Purpose::Project))?;
         Some(entries.iter().map(|(path, _)| path.clone()).collect())
+    }
+
+    /// A digest of the project that a task gets, without the files that have the digest `left_out`.
+    pub fn digest_of_project_without(&self, task: &TaskRequest, left_out: Option<Digest>) -> Option<Digest> {
+        let (top, part) = self.project_of(task)?;
+        let used = self.local.used.borrow();
+        let mut projects = used.directories.iter().filter(|(sent, _)| sent.purpose == Purpose::Project);
+        let (_, entries) = projects.find(|(sent, _)| sent.top == top && sent.part == part)?;
+        let mut hash = grey_proof::StreamDigest::new();
+        for (path, entry) in entries {
+            let content = match entry {
+                UsedEntry::File { blob, .. } if Some(blob.digest) == left_out => continue,
+                UsedEntry::File { blob, .. } => blob.digest,
+                UsedEntry::Link => {
+                    let link = top.join(&*String::from_utf8_lossy(path));
+                    Digest::of(link.read_link().ok()?.as_os_str().as_encoded_bytes())
+                }
+                UsedEntry::Directory => Digest::ZERO,
+            };
+            hash.update(&Digest::of(path).0);
+            hash.update(&content.0);
+        }
+        Some(hash.finish().1)
     }
 
     /// The paths of a project, each with whether it is a directory. It reads no file.

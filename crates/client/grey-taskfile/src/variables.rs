@@ -5,6 +5,7 @@
 /// Settings that change what standard programs and common libraries compute, whether or not a project names them.
 const SETTINGS: &str = "LANG LANGUAGE LC_* TZ SOURCE_DATE_EPOCH POSIXLY_CORRECT \
     CC CXX FC AR CFLAGS CXXFLAGS CPPFLAGS FFLAGS LDFLAGS LDLIBS MAKEFLAGS CMAKE_BUILD_TYPE RUSTFLAGS GOFLAGS CGO_* \
+    GOOS GOARCH CMAKE_GENERATOR DJANGO_SETTINGS_MODULE RAILS_ENV \
     PYTHONPATH PYTHONHASHSEED PYTHONOPTIMIZE PYTHONWARNINGS PYTHONUTF8 PYTHONIOENCODING PYTEST_ADDOPTS \
     NODE_ENV NODE_OPTIONS JAVA_TOOL_OPTIONS MPLBACKEND \
     OMP_* MKL_* OPENBLAS_* BLIS_* NUMEXPR_* NUMBA_* NPY_* POLARS_* CUBLAS_* CUDNN_* CUDA_LAUNCH_BLOCKING NCCL_* \
@@ -41,10 +42,11 @@ const ASSIGNED_BY_CPU: &str = "OMP_NUM_THREADS OPENBLAS_NUM_THREADS MKL_NUM_THRE
 const ASSIGNED_IN_GANG: &str = "RANK NODE_RANK LOCAL_RANK WORLD_SIZE MASTER_ADDR MASTER_PORT PET_*";
 
 /// The words in the names of credentials, and the beginnings of their values.
-const CREDENTIAL_WORDS: &str =
-    "KEY APIKEY TOKEN SECRET PASSWORD PASSWD PASS PASSPHRASE PW CREDENTIALS AUTH COOKIE DSN PAT WEBHOOK";
+const CREDENTIAL_WORDS: &str = "KEY APIKEY TOKEN SECRET PASSWORD PASSWD PASS PASSPHRASE PW CREDENTIALS CREDS AUTH COOKIE DSN PAT WEBHOOK";
 const CREDENTIAL_STARTS: &str =
     "sk-* ghp_* gho_* ghs_* github_pat_* glpat-* hf_* xoxb-* xoxp-* AKIA* AIza* eyJ*";
+/// The parts of connection strings that have a login, in lower case.
+const CREDENTIAL_PARTS: [&str; 6] = ["password=", "pwd=", "accountkey=", "accesskey=", "secret=", "token="];
 /// A shorter value with such a beginning is an ordinary word.
 const MIN_TOKEN_BYTES: usize = 20;
 
@@ -108,7 +110,8 @@ pub fn is_credential(name: &str, value: &str) -> bool {
     let has_login =
         value.split("://").skip(1).any(|rest| rest.split('/').next().unwrap_or(rest).contains('@'));
     let is_token = value.len() >= MIN_TOKEN_BYTES && lists(CREDENTIAL_STARTS, value);
-    has_word || has_login || is_token || value.contains("PRIVATE KEY-----")
+    let has_part = CREDENTIAL_PARTS.iter().any(|part| value.to_ascii_lowercase().contains(part));
+    has_word || has_login || is_token || has_part || value.contains("PRIVATE KEY-----")
 }
 
 #[cfg(test)]
@@ -142,6 +145,7 @@ mod tests {
             ("SLACK_WEBHOOK_URL", "x"),
             ("hf_token", "x"),
             ("DATABASE_URL", "postgres://ada:hush@db/x"),
+            ("CONN", "Server=h;User Id=u;Password=hush;"),
             ("HUB", "hf_abcdefghijklmnopqrstuvwxyz"),
         ] {
             assert!(is_credential(name, value), "{name}");

@@ -235,11 +235,13 @@ impl StopReason {
     }
 }
 
-/// One of the two streams of an attempt.
+/// A stream of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OutputStream {
     Stdout,
     Stderr,
+    /// Both, in the order in which the worker has read them.
+    Combined,
 }
 
 /// An output stream of a running attempt. It can be read to its end even after the attempt was released.

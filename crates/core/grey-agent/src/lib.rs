@@ -11,6 +11,7 @@ mod executor;
 mod lease;
 mod outbox;
 mod prefetch;
+mod stream_order;
 mod surroundings;
 
 pub use agent::{Agent, AgentOptions, Output, Start, stopped_before_start, unstarted};
@@ -20,4 +21,5 @@ pub use executor::{
     Execution, Executor, ExecutorEvent, InputStore, OutputStream, SecretValues, StateError, StopReason, Tail,
 };
 pub use lease::WorkerLeaseOptions;
+pub use stream_order::StreamOrder;
 pub use surroundings::{SharedDirectory, ShownDevice, ShownFile, ShownLayer, ShownTree, Surroundings};

@@ -13,6 +13,7 @@ mod placeholders;
 mod placement;
 mod rejection;
 mod scripts;
+mod shell_line;
 mod stages;
 mod submission;
 mod surroundings;
@@ -34,9 +35,10 @@ pub use placeholders::{
 pub use placement::{named_partition, worker_set};
 pub use rejection::{placed, rejected};
 pub use scripts::script_words;
+pub use shell_line::{ShellLineError, quote_placeholders};
 pub use stages::{earlier_job, stages_in_order};
 pub use submission::{
-    BUILDS_LABEL, COMMIT_LABELS, JobFields, TaskGroup, check_job, checked, checked_as_released, listed,
-    positions, push, submission,
+    BUILDS_LABEL, COMMIT_LABELS, JobFields, LAYOUT_LABELS, TaskGroup, check_job, checked,
+    checked_as_released, listed, positions, push, submission,
 };
 pub use task::{TenantSettings, must_be_repeatable, uncovered_input};

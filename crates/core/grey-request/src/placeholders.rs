@@ -36,7 +36,7 @@ pub fn variable_of_column(column: &str) -> String {
 }
 
 /// The variables of columns. A name that is not ASCII has none if another column has the same.
-fn variables(columns: &[String]) -> impl Iterator<Item = (&str, String)> {
+pub(crate) fn variables(columns: &[String]) -> impl Iterator<Item = (&str, String)> {
     let mut counts = BTreeMap::<String, usize>::new();
     columns.iter().for_each(|column| *counts.entry(variable_of_column(column)).or_default() += 1);
     let all = columns.iter().map(|column| (column.as_str(), variable_of_column(column)));
@@ -45,14 +45,14 @@ fn variables(columns: &[String]) -> impl Iterator<Item = (&str, String)> {
 
 /// A part of a word.
 #[derive(Debug, PartialEq, Eq)]
-enum Piece<'a> {
+pub(crate) enum Piece<'a> {
     Text(&'a str),
     /// A placeholder by the text between its braces.
     Value(&'a str),
 }
 
 /// Splits a word. Other braces are text, and so is `${name}`. Doubled braces around a placeholder stand for single ones.
-fn pieces<'a>(word: &'a str, placeholders: &Placeholders) -> Vec<Piece<'a>> {
+pub(crate) fn pieces<'a>(word: &'a str, placeholders: &Placeholders) -> Vec<Piece<'a>> {
     let is_known = |name: &str| {
         placeholders.columns.iter().any(|column| column == name)
             || (placeholders.paths && PATH_PLACEHOLDERS.contains(&name))
@@ -83,7 +83,7 @@ fn pieces<'a>(word: &'a str, placeholders: &Placeholders) -> Vec<Piece<'a>> {
     pieces
 }
 
-fn first_in<'a>(word: &'a str, placeholders: &Placeholders) -> Option<&'a str> {
+pub(crate) fn first_in<'a>(word: &'a str, placeholders: &Placeholders) -> Option<&'a str> {
     pieces(word, placeholders)
         .into_iter()
         .find_map(|piece| if let Piece::Value(name) = piece { Some(name) } else { None })

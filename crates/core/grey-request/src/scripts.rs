@@ -151,6 +151,14 @@ pub fn script_words(command: &[String]) -> Vec<bool> {
     command.iter().map(|word| ends.contains(&end(word))).collect()
 }
 
+/// The position of the word that a shell with the syntax of `sh` runs.
+pub(crate) fn shell_script(command: &[String]) -> Option<usize> {
+    let is_shell = |word: &String| is_among(SHELLS, name_of(word)) && !name_of(word).ends_with("csh");
+    let shell = command.iter().position(is_shell)?;
+    let script = scripts(&command[shell..]).next()?;
+    command.iter().position(|word| core::ptr::eq(word.as_str(), script))
+}
+
 /// The code in a command. An interpreter may stand anywhere, because any program may be a wrapper such as `env`.
 pub(crate) fn scripts(command: &[String]) -> impl Iterator<Item = &str> {
     let of_program = |(at, word): (usize, &String)| {

@@ -14,8 +14,10 @@ pub mod items;
 mod next_task;
 mod openapi;
 mod problem;
+pub mod reruns;
 pub mod result_table;
 mod rights;
+pub mod stage_layout;
 pub mod streamed_input;
 #[cfg(unix)]
 #[path = "system/unix.rs"]
@@ -129,3 +131,7 @@ pub use types::words::{
     ReplicationName, RequiredTier, RerunChoice, RootClassName, SandboxName, SeverityName, StageState,
     StandingName, TaskState, TierName, VerdictName, VerifyPolicy, WebhookStateName,
 };
+
+/// The file beside the socket of a local cluster with the tasks whose `grey run` gave up while the cluster was down. It
+/// has an id on each line.
+pub const ABANDONED_FILE: &str = "abandoned-tasks";

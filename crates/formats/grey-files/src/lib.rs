@@ -28,8 +28,8 @@ pub use paths::{PROJECT_MARK, local as local_path, portable};
 pub use remark::Remark;
 pub use secret::is_env_file;
 pub use selection::{
-    GIT_IGNORE, GREY_IGNORE, KEPT, LEAVE, PERSONAL_FILE, REBUILDABLE_MARKS, is_ignored, is_of_tool,
-    is_rebuildable,
+    GIT_IGNORE, GREY_IGNORE, KEPT, KEPT_HOME, KEPT_OUTSIDE, LEAVE, PERSONAL_FILE, REBUILDABLE_MARKS,
+    is_ignored, is_of_tool, is_rebuildable,
 };
 #[cfg(target_os = "linux")]
 pub use stamp::records_every_change;

@@ -9,6 +9,10 @@ const TEMPLATES: [&str; 5] = [".example", ".sample", ".template", ".dist", ".def
 /// The files in which well-known programs keep logins.
 const LOGINS: &str = ".netrc .pgpass .envrc .npmrc .pypirc .git-credentials credentials credentials.json kaggle.json \
                       secrets.toml secrets.yaml secrets.yml secrets.json";
+/// The same with their directories.
+const PLACES_OF_LOGINS: [&str; 2] = [".kube/config", ".docker/config.json"];
+/// The sizes that the key of a cloud's service account has, as JSON.
+const ACCOUNT_KEY_BYTES: std::ops::Range<u64> = 2_200..2_600;
 /// No private key is larger.
 const MAX_KEY_BYTES: u64 = 16 * 1024;
 /// As many as `id_ed25519` has.
@@ -27,6 +31,16 @@ pub(crate) fn is_secret(path: &Path) -> bool {
     if is_env_file(&name) || LOGINS.split(' ').any(|known| known == name) {
         // A virtual environment is often named `.env`.
         return !path.is_dir();
+    }
+    if name.ends_with(".tfstate") || PLACES_OF_LOGINS.iter().any(|place| path.ends_with(place)) {
+        return true;
+    }
+    if name.ends_with(".json")
+        && path
+            .symlink_metadata()
+            .is_ok_and(|facts| facts.is_file() && ACCOUNT_KEY_BYTES.contains(&facts.len()))
+    {
+        return std::fs::read_to_string(path).is_ok_and(|text| text.contains(" PRIVATE KEY-----"));
     }
     // Opening every untracked file would double the time of a walk. Data sets often have numbers or digests as names.
     let is_word = name.bytes().filter(u8::is_ascii_digit).count() <= MAX_KEY_DIGITS

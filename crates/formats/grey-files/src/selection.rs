@@ -16,6 +16,9 @@ pub const PERSONAL_FILE: &str = "grey-project.local.toml";
 pub const LEAVE: &str = "$leave ";
 /// The directory among the results for the versions that cannot have their own path.
 pub const KEPT: &str = "grey-kept";
+/// The directories in [`KEPT`] for the files that a task has written to its home, and beside its working directory.
+pub const KEPT_HOME: &str = "home";
+pub const KEPT_OUTSIDE: &str = "outside";
 /// The entries by which a directory says that a tool can build it again: a virtual environment, a conda environment, or
 /// a cache.
 pub const REBUILDABLE_MARKS: [&str; 3] = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"];

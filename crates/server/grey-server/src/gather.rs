@@ -1,7 +1,7 @@
 //! Collects the output files of tasks that succeeded, as inputs of an attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -21,6 +21,8 @@ use crate::history::outputs::{OutputWalk, OutputsError};
 use crate::history::records::Records;
 use crate::history::reports::Results;
 use crate::messages::HistoryGap;
+use crate::node::StoredWork;
+use crate::views::task_item::directories_of;
 
 /// How long a small file of another task stays as a blob: far longer than an attempt takes to begin.
 const GATHERED_FOR: Duration = Duration::from_secs(24 * 3_600);
@@ -32,9 +34,21 @@ pub struct Gatherer {
     pub kept: watch::Receiver<u64>,
     pub gap: watch::Receiver<HistoryGap>,
     pub blobs: Arc<BlobStore>,
+    /// It has the items of tasks. A worker that holds a gatherer must not keep its server alive.
+    pub stored: Weak<StoredWork>,
 }
 
 impl Gatherer {
+    pub fn of(stored: &Arc<StoredWork>) -> Gatherer {
+        Gatherer {
+            records: stored.records.clone(),
+            kept: stored.live.control.kept.clone(),
+            gap: stored.live.control.gap.clone(),
+            blobs: stored.blobs.local.clone(),
+            stored: Arc::downgrade(stored),
+        }
+    }
+
     /// The output files that a stage's tasks get, as inputs for the working directory. It first waits until history has
     /// every entry up to `index`, which assigned the attempt. The paths in `taken` are already in use. With
     /// `skips_failures`, a task that did not succeed has no files.
@@ -105,9 +119,12 @@ impl Gatherer {
                 "this server still receives the results of ended tasks".to_owned(),
             ));
         }
+        let stored =
+            self.stored.upgrade().ok_or_else(|| GatherError::Failed("the node is stopping".to_owned()))?;
         let (records, wanted) = (self.records.clone(), stage.clone());
         let gather = move || {
-            find(Results::new(records), &wanted, OutputWalk::new(&taken, skips_failures)).and_then(convert)
+            find(&stored, Results::new(records), &wanted, OutputWalk::new(&taken, skips_failures))
+                .and_then(convert)
         };
         let found = spawn_blocking(gather).await;
         found.map_err(|error| GatherError::Failed(error.to_string()))?
@@ -167,15 +184,18 @@ fn packed(
     Ok(builders.into_iter().map(directory).collect())
 }
 
-fn find(mut results: Results, stage: &Stage, mut walk: OutputWalk<'_>) -> Result<Vec<Found>, GatherError> {
-    let mut found = Vec::new();
-    for input in &stage.inputs {
-        let visited =
-            walk.visit(&mut results, input, &mut |placed| found.push((placed.path, placed.file.clone())));
-        visited.map_err(|error| match error {
-            OutputsError::Unreadable(_) => GatherError::Failed(error.to_string()),
-            _ => GatherError::Refused(error.to_string()),
-        })?;
-    }
-    Ok(found)
+fn find(
+    stored: &StoredWork,
+    mut results: Results,
+    stage: &Stage,
+    walk: OutputWalk<'_>,
+) -> Result<Vec<Found>, GatherError> {
+    let directories = |input: &_| directories_of(stored, input);
+    let visited = walk.visit_all(&mut results, stage.inputs.iter(), &directories, |placed| {
+        (placed.path, placed.file.clone())
+    });
+    visited.map(|(found, _)| found).map_err(|error| match error {
+        OutputsError::Unreadable(_) => GatherError::Failed(error.to_string()),
+        _ => GatherError::Refused(error.to_string()),
+    })
 }

@@ -116,6 +116,7 @@ impl RemoteLogs {
             task: id.attempt.task.0,
             epoch: id.attempt.epoch.0,
             stderr: id.stream == OutputStream::Stderr,
+            combined: id.stream == OutputStream::Combined,
             offset,
             most,
         };

@@ -149,6 +149,8 @@ impl RunsGrey for Home {
             .current_dir(self.directory.path())
             .env("GREY_DATA", &self.data)
             .env("NO_COLOR", "1")
+            // Tests wait for the steps of a run, and a failed one should show them.
+            .env("GREY_VERBOSE", "1")
             // Tests share files with their tasks, and must pass without root or user namespaces.
             .env("GREY_TRUSTED_SUBMITTERS", "1")
             .envs(self.queues_unplaceable.then_some(("GREY_QUEUE_UNPLACEABLE", "1")))

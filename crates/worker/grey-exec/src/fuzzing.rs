@@ -45,6 +45,7 @@ pub fn matches(pattern: &str, path: &[u8], mut budget: u64) -> Option<bool> {
 /// Encoded plans and reports.
 pub fn examples() -> Vec<Vec<u8>> {
     let plan = Plan {
+        supervision: None,
         absent_files: Vec::new(),
         offered_input: None,
         stable_path: None,

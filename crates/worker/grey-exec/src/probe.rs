@@ -85,6 +85,7 @@ pub(crate) fn probe(shim_client: &ShimClient, highest: SandboxLevel) -> Result<P
 /// A plan that only tries a fence.
 pub(crate) fn plan(fence: Fence, directory: &Path) -> Plan {
     Plan {
+        supervision: None,
         absent_files: Vec::new(),
         offered_input: None,
         stable_path: None,

@@ -26,12 +26,13 @@ use crate::attempt::shortage::{Shortages, Waits, attempts_with_descriptors, is_s
 use crate::attempt::{self, Ground, Ran, never_ran, stopped_early};
 use crate::cgroup::{Groups, Mounted, Unenforceable};
 use crate::directory::WorkDirectory;
+use crate::directory::held::HELD_HOURS;
 use crate::download_cache::DownloadCaches;
 use crate::error::ExecError;
 use crate::inputs::Inputs;
 use crate::os::clock::monotonic_ns;
 use crate::os::fence::Fence;
-use crate::output::capture::Brought;
+use crate::output::combined::Combined;
 use crate::output::state;
 use crate::probe::{probe, without_earlier_probe};
 use crate::reads::Inspector;
@@ -121,7 +122,7 @@ struct Shared {
 struct Handle {
     pending_control: Arc<PendingControl>,
     /// Its standard output and standard error.
-    brought: [Arc<Brought>; 2],
+    brought: Arc<Combined>,
     output_limit_bytes: u64,
 }
 
@@ -284,8 +285,10 @@ impl ProcessExecutor {
         state.found.values().map(adoptable).collect()
     }
 
-    /// Removes the kept inputs of earlier attempts, and in the background the download caches that no attempt uses.
+    /// Removes the kept inputs and held files of earlier attempts, and in the background the download caches that no
+    /// attempt uses.
     pub fn evict_caches(&self) {
+        self.shared.work.remove_held(Duration::ZERO);
         self.shared.download_caches.make_room();
         self.shared.inputs.kept.evict_all(&self.shared.work);
     }
@@ -369,10 +372,11 @@ impl Executor for ProcessExecutor {
 
     fn tail(&self, attempt: AttemptId, stream: OutputStream) -> Option<Arc<dyn Tail>> {
         let state = self.shared.state();
-        let [stdout, stderr] = &state.running.get(&attempt)?.brought;
+        let brought = &state.running.get(&attempt)?.brought;
         Some(match stream {
-            OutputStream::Stdout => stdout.clone(),
-            OutputStream::Stderr => stderr.clone(),
+            OutputStream::Stdout => brought.stdout.clone(),
+            OutputStream::Stderr => brought.stderr.clone(),
+            OutputStream::Combined => brought.clone(),
         })
     }
 
@@ -420,6 +424,9 @@ impl Executor for ProcessExecutor {
             );
             self.shared.work.wait_for_guard(attempt)
         });
+        if let Err(error) = self.shared.work.set_aside_if_held(attempt) {
+            tracing::warn!(task = %attempt.task, epoch = %attempt.epoch, %error, "the files of an attempt are not held");
+        }
         self.shared.inputs.release(&self.shared.work, attempt);
         if let Err(error) = ended.and_then(|()| self.shared.work.remove(attempt)) {
             tracing::warn!(task = %attempt.task, epoch = %attempt.epoch, %error, "the work directory of an attempt was not removed");
@@ -443,9 +450,13 @@ impl Executor for ProcessExecutor {
     }
 }
 
-/// Reports samples of the running attempts, and trims the kept inputs, until the executor is gone.
+/// The time between two searches for held directories that have expired.
+const EXPIRY_INTERVAL_NS: u64 = 600_000_000_000;
+
+/// Reports samples of the running attempts, and trims what earlier ones have left, until the executor is gone.
 fn sample(shared: &Weak<Shared>) {
     let mut pause = MIN_PAUSE;
+    let mut next_expiry_ns = 0;
     loop {
         std::thread::sleep(pause);
         let Some(shared) = shared.upgrade() else { return };
@@ -454,6 +465,10 @@ fn sample(shared: &Weak<Shared>) {
             (shared.sink)(ExecutorEvent::Sampled(samples));
         }
         shared.inputs.kept.trim(&shared.work);
+        if monotonic_ns() >= next_expiry_ns {
+            shared.work.remove_held(Duration::from_secs(HELD_HOURS * 3_600));
+            next_expiry_ns = monotonic_ns().saturating_add(EXPIRY_INTERVAL_NS);
+        }
         pause = next;
     }
 }
@@ -650,7 +665,7 @@ impl Shared {
     /// Runs queued attempts until none is left.
     fn work_off(&self) {
         loop {
-            let brought: [Arc<Brought>; 2] = Default::default();
+            let brought = Arc::new(Combined::default());
             let queued = {
                 let Some(mut state) = self.wait_for_work() else { return };
                 let Some(queued) = state.queue.pop_front() else { continue };
@@ -665,7 +680,7 @@ impl Shared {
             let attempt = queued.execution.attempt;
             let executed = self.run(queued, &brought);
             // End the streams of attempts that never ran, too.
-            brought.iter().for_each(|stream| stream.end());
+            brought.end();
             {
                 let mut state = self.state();
                 state.running.remove(&attempt);
@@ -681,7 +696,7 @@ impl Shared {
     }
 
     /// Runs or resumes an attempt; `None` when it is left to the next worker.
-    fn run(&self, queued: Queued, brought: &[Arc<Brought>; 2]) -> Option<Executed> {
+    fn run(&self, queued: Queued, brought: &Combined) -> Option<Executed> {
         let ground = Ground {
             work: &self.work,
             shim_client: &self.shim_client,
@@ -722,7 +737,7 @@ impl Shared {
         ground: &Ground<'_>,
         execution: &Execution,
         pending_control: &PendingControl,
-        brought: &[Arc<Brought>; 2],
+        brought: &Combined,
         started: &dyn Fn(),
     ) -> Ran {
         let (attempt, mut waits) = (execution.attempt, Waits::new());

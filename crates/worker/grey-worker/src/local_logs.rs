@@ -71,7 +71,11 @@ impl LocalLogs {
     pub(crate) fn answer(&self, ask: &StreamRequest) -> StreamPiece {
         let id = StreamId {
             attempt: AttemptId { task: TaskId(ask.task), epoch: Epoch(ask.epoch) },
-            stream: if ask.stderr { OutputStream::Stderr } else { OutputStream::Stdout },
+            stream: match (ask.combined, ask.stderr) {
+                (true, _) => OutputStream::Combined,
+                (false, true) => OutputStream::Stderr,
+                (false, false) => OutputStream::Stdout,
+            },
         };
         let nothing = StreamPiece { number: ask.number, ..StreamPiece::default() };
         let Some(tail) = self.tail(id) else { return StreamPiece { unknown: true, ..nothing } };

@@ -69,9 +69,9 @@ pub struct ListArguments {
     /// Only records before this time
     #[arg(long, value_parser = time_ms, value_name = "TIME", help_heading = "Filters")]
     until: Option<u64>,
-    /// Maximum number of records, 0 for all
-    #[arg(long, default_value_t = 50, value_name = "COUNT", help_heading = "Pages")]
-    limit: u64,
+    /// Maximum number of records, 0 for all [default: 50 in a table, else all]
+    #[arg(long, value_name = "COUNT", help_heading = "Pages")]
+    limit: Option<u64>,
 }
 
 /// Arguments of `grey audit export`.
@@ -284,7 +284,10 @@ pub fn audit(
         AuditCommand::Verify(arguments) => verify(arguments, target().ok().as_ref(), output),
         AuditCommand::List(arguments) => block_on(async {
             let client = connect(&target()?, output).await?;
-            if print(&client, arguments.records(), arguments.limit, output).await?.is_some() {
+            if print(&client, arguments.records(), output.row_limit(arguments.limit, 50), output)
+                .await?
+                .is_some()
+            {
                 output.note("there are more records; --limit 0 shows all");
             }
             Ok(0)

@@ -249,7 +249,7 @@ pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output)
         save_bill(client, arguments.about(calls::get_bill(), &report), file, output).await?;
     }
     if report.currency.is_none() && !report.prices.is_empty() {
-        output.notify(NoticeKind::ResultIncomplete, "the currency changes within the period, so there are no costs; `grey cluster prices` has the date");
+        output.notify(NoticeKind::SettingIgnored, "the currency changes within the period, so there are no costs; `grey cluster prices` has the date");
     }
     if arguments.csv {
         output.bytes(csv(&report).as_bytes())?;

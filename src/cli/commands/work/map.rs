@@ -2,17 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Read};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
-use grey_api::{Client, JobRequest, calls};
+use grey_api::{Client, JobRequest, TaskRequest, TaskStatus, calls};
+use grey_client::connection::names::Selection;
 use grey_client::connection::session::Target;
 use grey_client::connection::stop_signals::StopSignals;
 use grey_client::environment::advise_job;
 use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::results::cache::report_cache;
 use grey_client::results::destination::{Destination, with_way_to_results};
-use grey_client::results::together::save_together;
-use grey_client::submission::outputs::keep_changes;
+use grey_client::results::fetch::Fetch;
+use grey_client::results::layout::Layout;
+use grey_client::results::messages::warn_of_results;
+use grey_client::results::task_results::{count_of_files, every_task};
 use grey_client::submission::prepare::Mode;
 use grey_client::submission::{Origin, Sent, Submission};
 use grey_client::system::block_on;
@@ -20,9 +23,11 @@ use grey_client::waiting::bars::while_silent;
 use grey_client::waiting::job::causes;
 use grey_client::{NoticeKind, Reporter, harmless, units};
 use grey_request::{check_job, limits, names_index};
-use grey_taskfile::{JOB_SUBJECT, Prepared, RESULTS_SUBJECT, map_by_item, map_lines, map_warning};
+use grey_taskfile::{
+    JOB_SUBJECT, Prepared, RESULTS_SUBJECT, map_by_item, map_command, map_lines, map_warning,
+};
 
-use super::run::{TaskArguments, with_options};
+use super::run::{TaskArguments, destination_of, with_options};
 use crate::cli::flags::{ProjectArguments, ReadingArguments};
 use crate::cli::output::logs::Route;
 use crate::cli::output::{Output, logs};
@@ -31,17 +36,17 @@ use crate::cli::output::{Output, logs};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  ls *.txt | grey map --results out -- gzip {}
+  ls *.txt | grey map gzip -k {}
+  ls *.txt | grey map 'grep hi {} > {.}.log'
   find photos -name '*.jpg' -print0 | grey map --null --results small -- convert {} -resize 50% {/.}.png
   seq 100 | grey map --cache --in sim.py -- python3 sim.py --seed {}
-  ls *.log | grey map -- sh -c 'grep -c ERROR \"$GREY_ITEM\"'
 
 {} is the line, {.} the line without its extension, {/} its file name, {//} its directory, and {/.} its file name
-without the extension. If the command has none of them, the line is added as its last argument. In a shell script, use
-$GREY_ITEM instead.
+without the extension. If the command has none of them, the line is added as its last argument. In a line of shell,
+they are quoted for you, so they cannot stand inside quotes.
 
-A task gets a copy of the file that its line names. --results fetches its new and changed files. They replace earlier
-results, but never your originals.
+A task gets a copy of the file that its line names. New and changed files come back to your project, and none is
+removed. If tasks write different data to one path, all versions go to grey-kept, and the exit status is 1.
 Output is printed in the order of the lines. Ctrl-C cancels the job. Exit status: 0 all tasks succeeded, 1 one did not.")]
 pub struct MapArguments {
     #[command(flatten)]
@@ -50,7 +55,7 @@ pub struct MapArguments {
     reading: ReadingArguments,
     #[command(flatten)]
     setting: ProjectArguments,
-    /// Directory or s3:// prefix for the files of all tasks
+    /// Directory or s3:// prefix for the files of all tasks [default: the project]
     #[arg(long, value_name = "DIR", help_heading = RESULTS_SUBJECT)]
     results: Option<PathBuf>,
     /// Do not set $GREY_INDEX, so that --cache still finds a line's result after the line has moved
@@ -68,7 +73,7 @@ pub struct MapArguments {
     /// Tenant of the tasks [default: the context's, else `default`] [env: GREY_TENANT]
     #[arg(long, short, value_name = "TENANT", help_heading = JOB_SUBJECT)]
     tenant: Option<String>,
-    /// The program and its arguments, as separate words
+    /// The program and its arguments, or one line of shell
     #[arg(required = true, trailing_var_arg = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -91,6 +96,17 @@ fn lines(arguments: &MapArguments) -> Result<Vec<u8>, Error> {
         )));
     }
     Ok(bytes)
+}
+
+/// Whether a directory has all files that the lines name. A task has any other at a path that is wrong for its results.
+fn has_all_files(directory: &Path, (bytes, separator): &(Vec<u8>, char)) -> bool {
+    let (Ok(top), Ok(here)) = (directory.canonicalize(), Path::new(".").canonicalize()) else { return false };
+    let is_elsewhere = |line: &str| {
+        let steps_up = Path::new(line).components().filter(|part| *part == Component::ParentDir).count();
+        let stays_inside = here.ancestors().nth(steps_up).is_some_and(|above| above.starts_with(&top));
+        (Path::new(line).is_absolute() || !stays_inside) && Path::new(line).is_file()
+    };
+    !String::from_utf8_lossy(bytes).split(*separator).any(is_elsewhere)
 }
 
 /// Warns of habits from GNU parallel that have another effect here.
@@ -121,18 +137,25 @@ fn with_way_back(error: Error, job: &str) -> Error {
 }
 
 pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result<u8, Error> {
-    let results = arguments.results.as_deref().map(Destination::of).transpose()?;
     let flags = arguments.setting.flags(&arguments.task.0, output)?.for_items();
     let items = (lines(arguments)?, if arguments.null { '\0' } else { '\n' });
+    let place = match &arguments.results {
+        Some(named) => Some(named.clone()),
+        None => flags
+            .results(None)?
+            .filter(|place| arguments.setting.has_defaults() && has_all_files(place, &items)),
+    };
+    let results = destination_of(arguments.results.as_deref(), place.as_deref())?;
+    let command = map_command(&arguments.command);
     warn_of_lines(arguments, &items, output);
     let job = JobRequest {
         tenant: arguments.tenant.clone(),
         parallel: arguments.parallel,
         ..JobRequest::default()
     };
-    let preparation = arguments.reading.preparation(arguments.results.as_deref(), Mode::Submit, target)?;
+    let preparation = arguments.reading.preparation(place.as_deref(), Mode::Submit, target)?;
     let mut ready = preparation.run(output, |inputs| {
-        let mut prepared = flags.prepare(&arguments.command, &job, inputs)?;
+        let mut prepared = flags.prepare(&command, &job, inputs)?;
         for task in &mut prepared.request.tasks {
             prepared.notes = map_lines((task, &flags), items.clone(), &mut prepared.inputs)?;
         }
@@ -160,7 +183,10 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         map_by_item(task, inputs).inspect(|note| output.note(note));
     }
     let could_follow_items = !arguments.by_item && task.cache.is_some() && !names_index(task);
-    keep_changes(task);
+    // The lines of `grey map` ask for their files, also with `verify` or `reproducible`.
+    if !task.has_outputs() {
+        task.optional_outputs.push(TaskRequest::EVERYTHING.to_owned());
+    }
     check_job(request.clone()).map_err(|problem| with_options(Error::usage(problem.detail)))?;
     let submission = Submission::new(ready, &preparation.reading, results.as_ref(), Origin::Map)?;
     block_on(async {
@@ -170,7 +196,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         let (job, mut stops) = (&created.job, StopSignals::watch()?);
         output.note(&format!("{job}: {} task(s) from {} on", created.tasks, created.first_task));
         let ending = async {
-            logs::follow_job(&client, job, Route::of(false), output).await?;
+            logs::follow_job(&client, job, &Route::of(false, None), output).await?;
             loop {
                 let status = client.call(calls::get_job(job).wait_ms(30_000)).await?;
                 if status.ended {
@@ -188,7 +214,7 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         };
         report_cache(&client, &status, output).await;
         let ran = tokio::select! {
-            saved = save_together(&client, job, results.as_ref(), output) => saved.map_err(|error| with_way_to_results(error, job))?,
+            saved = save(&client, job, results.as_ref(), output) => saved?,
             () = stops.recv() => return Ok(stops.exit_status),
         };
         if could_follow_items && has_only_moved(&client, &ran).await {
@@ -200,6 +226,46 @@ pub fn map(arguments: &MapArguments, target: &Target, output: &Output) -> Result
         }
         Ok(if status.counts.completed == u64::from(status.tasks) { 0 } else { ANSWER_IS_NO })
     })
+}
+
+/// Fetches the files of a finished job, if there is a place for them. Returns the tasks that were no cache hits.
+async fn save(
+    client: &Client,
+    job: &str,
+    results: Option<&Destination>,
+    output: &Output,
+) -> Result<Vec<String>, Error> {
+    let selection = &Selection::whole(job);
+    let mut ran = Vec::new();
+    let mut files = 0;
+    let mut note = |task: &TaskStatus| {
+        let Some(result) = &task.result else { return };
+        ran.extend(result.cached_from.is_none().then(|| task.id.clone()));
+        files += count_of_files(result);
+    };
+    if let Some(results) = results {
+        let fetch = Fetch {
+            selection,
+            state: None,
+            layout: Some(Layout::Together),
+            task_file: None,
+            rehashes: false,
+        };
+        let saved = fetch.save(client, results, output, note).await;
+        return results.finish(saved, output).map(|()| ran).map_err(|error| with_way_to_results(error, job));
+    }
+    let visit = async |task: TaskStatus| {
+        note(&task);
+        Ok(())
+    };
+    every_task(client, selection, None, visit).await?;
+    warn_of_results(client, job, output).await;
+    if files > 0 {
+        output.note(&format!(
+            "the tasks wrote {files} file(s); `grey job result {job} --results DIR` fetches them"
+        ));
+    }
+    Ok(ran)
 }
 
 /// Whether the cache has missed one of these tasks only because of its index. A new line moves those behind it, so a

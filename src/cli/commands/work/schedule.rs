@@ -200,7 +200,8 @@ fn prepared(arguments: &CreateArguments, target: &Target, output: &Output) -> Re
         }
         return Ok(ready);
     }
-    let task = TaskRequest { command: arguments.command.clone(), ..TaskRequest::default() };
+    let mut task = TaskRequest { command: arguments.command.clone(), ..TaskRequest::default() };
+    task.keep_unnamed_outputs();
     let request = JobRequest { tasks: vec![task], ..JobRequest::default() };
     let mut notes = Vec::from_iter(unsent_program(&arguments.command));
     if arguments

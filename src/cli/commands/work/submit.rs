@@ -14,10 +14,10 @@ use grey_client::files::atomic_file::writable;
 use grey_client::files::local_inputs::Reading;
 use grey_client::results::destination::{Destination, with_way_to_results};
 use grey_client::results::failures::next_step;
-use grey_client::results::job_results::save_results;
+use grey_client::results::fetch::Fetch;
 use grey_client::results::junit;
+use grey_client::results::layout::{Layout, Remembered, key_of_task_file};
 use grey_client::results::messages::warn_of_results;
-use grey_client::results::stages::{Pipeline, save_stages};
 use grey_client::submission::dry_run::stages;
 use grey_client::submission::env_file::EnvFile;
 use grey_client::submission::prepare::{Mode, Ready};
@@ -287,13 +287,9 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
             "the job runs once; `grey schedule create NAME FILE` runs it as the file's `schedule` says",
         );
     }
-    let name = prepared.request.name.clone();
-    let pipeline = (prepared.results_by_stage || arguments.by_stage).then(|| Pipeline {
-        name: &name,
-        task_file: matches!(source, Source::File).then_some(&arguments.file),
-        has_all_tasks: Some(true),
-        rehashes: reading.rehashes(),
-    });
+    prepared.results_by_stage |= arguments.by_stage;
+    let layout = prepared.results_by_stage.then_some(Layout::ByStage);
+    let task_file = prepared.file.as_deref().map(key_of_task_file);
     let submission = Submission::new(ready, &reading, results.as_ref(), Origin::Submit)?;
     if submission.request.tasks.is_empty() {
         return nothing(arguments, submission.request, target, output);
@@ -316,17 +312,18 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
         // The results of a job that continues would be those of a part.
         let Some(status) = wait(&client, &created.job, output).await? else {
             if let Some(results) = &results {
-                let (job, layout) = (&created.job, if pipeline.is_some() { " --by-stage" } else { "" });
+                let is_forgotten =
+                    layout.is_some() && Remembered::of(&request.labels).layout == Layout::ByTask;
+                let (job, layout) = (&created.job, if is_forgotten { " --by-stage" } else { "" });
                 output.note(&format!(
                     "`grey job result {job} --results {results}{layout}` fetches its results later"
                 ));
             }
             return Ok(INTERRUPTED);
         };
-        if save(&client, (&created.job, pipeline), arguments.junit.as_deref(), results.as_ref(), output)
-            .await?
-            .is_none()
-        {
+        let selection = &Selection::whole(&created.job);
+        let fetch = Fetch { selection, state: None, layout, task_file, rehashes: reading.rehashes() };
+        if save(&client, fetch, arguments.junit.as_deref(), results.as_ref(), output).await?.is_none() {
             return Ok(INTERRUPTED);
         }
         finish(results.as_ref(), output)?;
@@ -338,31 +335,26 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     })
 }
 
-/// Writes the report and the results of an ended job, by stage if it has a `pipeline`. `None` after an interrupt.
+/// Writes the report and the results of an ended job. `None` after an interrupt.
 async fn save(
     client: &Client,
-    (job, pipeline): (&str, Option<Pipeline<'_>>),
+    fetch: Fetch<'_>,
     report: Option<&Path>,
     results: Option<&Destination>,
     output: &Output,
 ) -> Result<Option<()>, Error> {
+    let selection = fetch.selection;
+    let job = &selection.job;
     let saving = async {
         // The report comes first, so that CI has it even if object storage fails.
         if let Some(path) = report {
-            output
-                .during("writing the JUnit report", junit::write(client, &Selection::whole(job), path))
-                .await?;
+            output.during("writing the JUnit report", junit::write(client, selection, path)).await?;
         }
         let Some(results) = results else {
             warn_of_results(client, job, output).await;
             return Ok(());
         };
-        let fetching = output.during("fetching the results", async {
-            match pipeline {
-                Some(pipeline) => save_stages(client, (job, pipeline), results, output, |_| true).await,
-                None => save_results(client, job, None, results, output, drop).await,
-            }
-        });
+        let fetching = output.during("fetching the results", fetch.save(client, results, output, |_| {}));
         fetching.await.or_else(|error| results.finish(Err(with_way_to_results(error, job)), output))
     };
     // The wait has replaced the default action of the signal for good.
@@ -457,7 +449,9 @@ fn stream(
                 return Ok(INTERRUPTED);
             };
             worst = worst.max(status);
-            if save(&client, (job, None), None, results.as_ref(), output).await?.is_none() {
+            let selection = &Selection::whole(job);
+            let fetch = Fetch { selection, state: None, layout: None, task_file: None, rehashes: false };
+            if save(&client, fetch, None, results.as_ref(), output).await?.is_none() {
                 return Ok(INTERRUPTED);
             }
         }

@@ -59,9 +59,9 @@ pub enum TaskCommand {
         /// List only tasks in this state
         #[arg(long, value_parser = units::state)]
         state: Option<String>,
-        /// Maximum number of tasks; 0 for all
-        #[arg(long, default_value_t = 100)]
-        limit: u64,
+        /// Maximum number of tasks; 0 for all [default: 100 in a table, else all]
+        #[arg(long)]
+        limit: Option<u64>,
     },
     /// Print a task's stdout on stdout, and its stderr on stderr
     Logs {
@@ -76,6 +76,9 @@ pub enum TaskCommand {
         /// Wait for the task to start, and print its output as it is written
         #[arg(long, short)]
         follow: bool,
+        /// Begin with the last lines of the output
+        #[arg(long, short = 'n', value_name = "LINES")]
+        tail: Option<u64>,
     },
     /// Show the result of an attempt
     Result {
@@ -418,13 +421,13 @@ pub fn task(command: &TaskCommand, target: &Target, output: &Output) -> Result<u
                 Ok(0)
             }
             TaskCommand::List { job, state, limit } => {
-                list(names, job.as_deref(), state.as_deref(), *limit, output).await
+                list(names, job.as_deref(), state.as_deref(), output.row_limit(*limit, 100), output).await
             }
-            TaskCommand::Logs { stderr, follow: true, .. } => {
-                logs::follow(&client, task, Route::of(*stderr), output).await
+            TaskCommand::Logs { stderr, tail, follow: true, .. } => {
+                logs::follow(&client, task, &Route::of(*stderr, *tail), output).await
             }
-            TaskCommand::Logs { stderr, attempt, follow: false, .. } => {
-                logs::print(&client, task, Route::of(*stderr), *attempt, output).await?;
+            TaskCommand::Logs { stderr, attempt, tail, follow: false, .. } => {
+                logs::print(&client, task, &Route::of(*stderr, *tail), *attempt, output).await?;
                 Ok(0)
             }
             TaskCommand::Result { attempt, results, .. } => {

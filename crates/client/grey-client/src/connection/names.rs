@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use grey_api::items::{columns_of, label};
-use grey_api::{Client, JobStatus, TaskStatus, VERIFIES_LABEL, calls};
+use grey_api::reruns::JobSet;
+use grey_api::{Client, ClientError, JobStatus, TaskStatus, VERIFIES_LABEL, calls};
 
 use super::session::Target;
 use crate::error::{Error, REFUSED, UNREACHABLE, USAGE};
@@ -14,7 +15,7 @@ use crate::{Reporter, harmless};
 /// The most pages of jobs that are searched. A server checks up to 5,000 ended jobs for each.
 const MAX_PAGES: usize = 20;
 const PAGE_JOBS: u64 = 100;
-const PAGE_TASKS: u64 = 1_000;
+const PAGE_TASKS: u64 = 500;
 /// The most candidates that a refusal names.
 const MAX_SHOWN: usize = 5;
 
@@ -62,11 +63,48 @@ fn names_item(text: &str, item: &str) -> bool {
         || columns.iter().any(|(_, value)| is_end_of(value))
 }
 
+/// The tasks of a job, a page at a time.
+pub struct Pages<'a> {
+    selection: &'a Selection,
+    state: Option<&'a str>,
+    from: Option<String>,
+    /// The rest of the tasks of a job with reruns.
+    merged: Option<std::vec::IntoIter<TaskStatus>>,
+    has_ended: bool,
+}
+
+impl Pages<'_> {
+    pub async fn next(&mut self, client: &Client) -> Result<Option<Vec<TaskStatus>>, Error> {
+        let Selection { job, set, .. } = self.selection;
+        if self.has_ended {
+            return Ok(None);
+        }
+        if !set.has_reruns() {
+            let page =
+                calls::list_job_tasks(job).limit(PAGE_TASKS).state(self.state).from(self.from.as_deref());
+            let list = client.call(page).await?;
+            self.has_ended = list.next.is_none();
+            self.from = list.next;
+            return Ok(Some(list.tasks));
+        }
+        let rest = match &mut self.merged {
+            Some(rest) => rest,
+            None => self.merged.insert(set.tasks(client).await?.into_iter()),
+        };
+        let mut page = Vec::from_iter(rest.by_ref().take(PAGE_TASKS as usize));
+        self.has_ended = rest.len() == 0;
+        page.retain(|task| self.state.is_none_or(|state| task.state == state));
+        Ok(Some(page))
+    }
+}
+
 /// A job, or some of its tasks.
 pub struct Selection {
     pub job: String,
     /// A stage, an item, or both; empty for all tasks.
     part: String,
+    /// The job and its reruns, if they were looked up.
+    set: JobSet,
 }
 
 impl Selection {
@@ -75,7 +113,26 @@ impl Selection {
     }
 
     pub fn part_of(job: &str, part: &str) -> Selection {
-        Selection { job: job.to_owned(), part: part.to_owned() }
+        Selection { job: job.to_owned(), part: part.to_owned(), set: JobSet::default() }
+    }
+
+    /// The same tasks of the job that has all of them, each from its latest run.
+    pub async fn with_reruns(self, client: &Client) -> Result<Selection, Error> {
+        // The request for the tasks gets the same refusal, or finds them although the job's record has expired.
+        let job = match client.call(calls::get_job(&self.job)).await {
+            Err(ClientError::Refused(_)) => return Ok(self),
+            job => job?,
+        };
+        Ok(Selection { set: JobSet::of(client, &job).await?, ..self })
+    }
+
+    pub fn set(&self) -> &JobSet {
+        &self.set
+    }
+
+    /// The tasks of the job, or those in a state, whether or not they are selected.
+    pub fn pages<'a>(&'a self, state: Option<&'a str>) -> Pages<'a> {
+        Pages { selection: self, state, from: None, merged: None, has_ended: false }
     }
 
     pub fn is_whole(&self) -> bool {
@@ -98,16 +155,26 @@ impl Selection {
         client: &Client,
         most: usize,
     ) -> Result<(Vec<TaskStatus>, BTreeSet<String>), Error> {
-        let (mut found, mut stages, mut from) = (Vec::new(), BTreeSet::new(), None::<String>);
-        loop {
-            let list =
-                client.call(calls::list_job_tasks(&self.job).limit(PAGE_TASKS).from(from.as_deref())).await?;
-            stages
-                .extend(list.tasks.iter().filter(|task| !task.name.is_empty()).map(|task| task.name.clone()));
-            found.extend(list.tasks.into_iter().filter(|task| self.has(task)).take(most - found.len()));
-            from = list.next;
-            if from.is_none() || found.len() == most {
-                return Ok((found, stages));
+        let mut found = Vec::new();
+        let mut stages = BTreeSet::new();
+        let mut pages = self.pages(None);
+        while found.len() < most
+            && let Some(tasks) = pages.next(client).await?
+        {
+            stages.extend(tasks.iter().filter(|task| !task.name.is_empty()).map(|task| task.name.clone()));
+            found.extend(tasks.into_iter().filter(|task| self.has(task)).take(most - found.len()));
+        }
+        Ok((found, stages))
+    }
+
+    /// The id of its task, if it has only one. `name` is the text by which the user has chosen it.
+    pub async fn only_task(&mut self, client: &Client, name: Option<&str>) -> Result<String, Error> {
+        match &self.tasks(client, MAX_SHOWN + 1).await?[..] {
+            [task] => Ok(task.id.clone()),
+            tasks => {
+                let (name, tasks) = (harmless(name.unwrap_or(&self.job)), some(tasks.iter().map(shown_task)));
+                Err(Error::usage(format!("`{name}` fits several tasks: {tasks}"))
+                    .hint("name one as JOB/STAGE/ITEM, or by its id"))
             }
         }
     }
@@ -119,7 +186,8 @@ impl Selection {
             return Ok(found);
         }
         if let Some(stage) = stages.first().filter(|_| stages.len() == 1) {
-            let in_stage = Selection::part_of(&self.job, &format!("{stage}/{}", self.part));
+            let part = format!("{stage}/{}", self.part);
+            let in_stage = Selection { job: self.job.clone(), part, set: self.set.clone() };
             let (found, _) = in_stage.search(client, most).await?;
             if !found.is_empty() {
                 *self = in_stage;
@@ -170,9 +238,9 @@ impl Names<'_> {
         .hint("name only the job, or use `grey task` for one task"))
     }
 
-    /// A job, or some tasks that it has.
+    /// A job, or some tasks that it has, with its reruns.
     pub async fn selection(self, name: Option<&str>, purpose: Purpose) -> Result<Selection, Error> {
-        let mut selection = self.split_or_file(name, purpose).await?;
+        let mut selection = self.split_or_file(name, purpose).await?.with_reruns(self.client).await?;
         if !selection.is_whole() {
             selection.tasks(self.client, 1).await?;
         }
@@ -185,15 +253,10 @@ impl Names<'_> {
             return Ok(id.to_owned());
         }
         let mut selection = self.split_or_file(name, purpose).await?;
-        match &selection.tasks(self.client, MAX_SHOWN + 1).await?[..] {
-            [task] => Ok(task.id.clone()),
-            tasks => {
-                let (name, tasks) =
-                    (harmless(name.unwrap_or(&selection.job)), some(tasks.iter().map(shown_task)));
-                Err(Error::usage(format!("`{name}` fits several tasks: {tasks}"))
-                    .hint("name one as JOB/STAGE/ITEM, or by its id"))
-            }
+        if !selection.is_whole() && purpose == Purpose::Read {
+            selection = selection.with_reruns(self.client).await?;
         }
+        selection.only_task(self.client, name).await
     }
 
     /// The ids of several jobs. All names are resolved before a command acts on the first.

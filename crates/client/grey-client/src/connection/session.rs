@@ -361,7 +361,10 @@ pub async fn connect(target: &Target, reporter: &dyn Reporter) -> Result<Client,
         Target::Remote(remote) => reporter.note(&format!("cluster at {remote}")),
         Target::Local(directory, _) => {
             if started {
-                reporter.note(&format!("started the local cluster, its data in {}", directory.display()));
+                reporter.notify(
+                    NoticeKind::ClusterStarted,
+                    &format!("started the local cluster, its data in {}", directory.display()),
+                );
             }
         }
     }

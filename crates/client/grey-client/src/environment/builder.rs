@@ -291,7 +291,7 @@ impl<'a> Builder<'a> {
         let submit = async || submit_job(target, client, &request, None, true, reporter).await;
         let created = stops.during(upload::resending(inputs, client, reporter, submit), reporter).await;
         let task = created.ok_or_else(|| interrupted(stops))?.map_err(refused)?.first_task;
-        reporter.note(&format!("{action} the {} ({task})", request.name));
+        reporter.notify(NoticeKind::Delay, &format!("{action} the {} ({task})", request.name));
         let status = tokio::select! {
             status = progress::wait(client, &task, reporter) => status?,
             () = stops.recv() => {

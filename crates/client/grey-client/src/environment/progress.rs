@@ -6,7 +6,7 @@ use grey_api::{Client, OUTAGE_PAUSE, StreamName, TaskResult, TaskStatus, calls};
 
 use crate::connection::retry::get_patiently;
 use crate::error::Error;
-use crate::{Progress, Reporter, harmless};
+use crate::{NoticeKind, Progress, Reporter, harmless};
 
 /// How often the reason for a wait is fetched.
 const POLL_MS: u64 = 2_000;
@@ -52,7 +52,8 @@ pub(super) async fn wait(client: &Client, task: &str, reporter: &dyn Reporter) -
                 return Ok(status);
             }
             if let Some(reason) = status.reason.filter(|reason| said.as_ref() != Some(reason)) {
-                reporter.note(&format!("{task} is {}: {}", status.state, harmless(&reason)));
+                reporter
+                    .notify(NoticeKind::Delay, &format!("{task} is {}: {}", status.state, harmless(&reason)));
                 said = Some(reason);
             }
         }

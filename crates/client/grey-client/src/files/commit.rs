@@ -13,7 +13,7 @@ use crate::{Progress, Reporter, harmless};
 
 pub const ATTACHMENT: &str = "commit";
 /// The most labels beside those of the commit. A schedule and a re-execution each add one more.
-const MAX_OTHER_LABELS: usize = LABELS - COMMIT_LABELS.len() - 2;
+pub(crate) const MAX_OTHER_LABELS: usize = LABELS - COMMIT_LABELS.len() - 2;
 
 /// The relation of a job's files to its commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -41,7 +41,7 @@ pub async fn tasks_of_job(client: &Client, job: &str, reporter: &dyn Reporter) -
             .hint(format!("`grey job wait {job}` waits for it")));
     }
     if let Some(whole) = &status.partial_rerun_of {
-        reporter.notify(NoticeKind::ResultIncomplete, &format!(
+        reporter.notify(NoticeKind::WeakEvidence, &format!(
             "{job} repeats only some tasks of {whole}, so its bundle has only those and the ones whose files they got; if \
              the task file has more, export a `grey job rerun {whole} --all`"
         ));

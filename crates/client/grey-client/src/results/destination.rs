@@ -16,7 +16,7 @@ use grey_document::Location;
 use grey_inputs::Inputs;
 use grey_proof::{Digest, StreamDigest};
 
-use super::landing::{CONFLICT, Landing};
+use super::landing::{CONFLICT, KEPT, Landing};
 use super::output_directory::unpack;
 use crate::Reporter;
 use crate::connection::retry::BROKEN_RETRIES;
@@ -82,6 +82,21 @@ impl Destination {
         })
     }
 
+    /// The directory to which a command returns files although no option names it.
+    pub fn unnamed(path: &Path) -> Destination {
+        Destination::Directory(Arc::new(Landing::unnamed(path)), PathBuf::new())
+    }
+
+    /// The place for versions that cannot have their own path.
+    pub fn for_conflicts(&self) -> Result<Destination, Error> {
+        Ok(match self {
+            Destination::Directory(landing, _) => {
+                Destination::Directory(landing.clone(), landing.for_conflicts()?)
+            }
+            Destination::Objects(..) => self.below(KEPT),
+        })
+    }
+
     /// Its path, unless it is in object storage.
     pub fn directory(&self) -> Option<PathBuf> {
         let Destination::Directory(landing, below) = self else { return None };
@@ -120,7 +135,8 @@ impl Destination {
         }
     }
 
-    /// Whether a file of a result would change one of the user's own files that this command has sent.
+    /// Whether a file of a result would change one of the user's own files that this command has sent, in a directory
+    /// that an option names.
     pub fn would_change_original(&self, path: &Path, digest: &str) -> bool {
         matches!(self, Destination::Directory(landing, below) if landing.is_other_original(&below.join(path), digest))
     }

@@ -10,7 +10,8 @@ use serde::Serialize;
 use super::destination::{Destination, Expected};
 use super::expired::Expired;
 use super::messages::Messages;
-use super::task_results::{proof, relative, save_outputs, task_page, with_kept_files};
+use super::task_results::{proof, relative, save_outputs, with_kept_files};
+use crate::connection::names::Selection;
 use crate::error::Error;
 use crate::files::reading::digest_of;
 use crate::{NoticeKind, Reporter};
@@ -22,7 +23,7 @@ const CONCURRENT_TASKS: usize = 8;
 /// state in which they were saved. Content that has expired or was deleted is an error after all the rest is saved.
 pub async fn save_results(
     client: &Client,
-    job: &str,
+    selection: &Selection,
     state: Option<&str>,
     to: &Destination,
     reporter: &dyn Reporter,
@@ -30,22 +31,33 @@ pub async fn save_results(
 ) -> Result<(), Error> {
     let (expired, messages) = (Expired::default(), Messages::default());
     let save = async |task: &TaskStatus| {
+        if !selection.has(task) {
+            return Ok(None);
+        }
         let task = with_kept_files(client, task.clone(), reporter).await?;
         task.result.iter().for_each(|result| messages.add(result, reporter));
-        save(client, &task, to, &expired).await
+        let has_result = save(client, &task, to, &expired).await?;
+        // A cancelled task will never have more.
+        Ok((has_result || task.state != "cancelled").then_some(has_result && task.ended()))
     };
-    let saved = with_results(client, job, state, reporter, save, listed).await?;
+    let saved = with_results(client, selection, state, reporter, save, listed).await?;
     if let Err(error) = expired.finish() {
         return Err(
             error.hint(format!("{to} has everything of {} task(s) that is still kept", saved.with_result))
         );
     }
-    match saved.with_result {
-        0 => reporter.notify(
+    match saved {
+        Saved { with_result: 0, .. } if state.is_none() => reporter.notify(
             NoticeKind::ResultIncomplete,
             &format!("no task has a result, so nothing is written to {to}"),
         ),
-        tasks => reporter.note(&format!("results of {tasks} task(s) in {to}")),
+        Saved { with_result, without } if without == 0 || state.is_some() => {
+            reporter.note(&format!("results of {with_result} task(s) in {to}"));
+        }
+        Saved { with_result, without } => reporter.notify(
+            NoticeKind::ResultIncomplete,
+            &format!("results of {with_result} task(s) in {to}; {without} task(s) have no final result"),
+        ),
     }
     Ok(())
 }
@@ -61,9 +73,9 @@ pub async fn save_proofs(
         if task.result.is_some() {
             to.write(&format!("{}.json", task.id), proof(client, &task.id, None).await?.into()).await?;
         }
-        Ok(task.result.is_some())
+        Ok(Some(task.result.is_some()))
     };
-    let saved = with_results(client, job, None, reporter, save, drop).await?;
+    let saved = with_results(client, &Selection::whole(job), None, reporter, save, drop).await?;
     reporter
         .note(&format!("{} proof(s) in {to}, {} task(s) without a result", saved.with_result, saved.without));
     Ok(saved.with_result)
@@ -87,29 +99,27 @@ struct Saved {
     without: u64,
 }
 
-/// Saves the tasks of a job, several at the same time. `save` returns whether a task had a result.
+/// Saves the tasks of a job, several at the same time. `save` returns whether a task had a result, if it counts.
 async fn with_results(
     client: &Client,
-    job: &str,
+    selection: &Selection,
     state: Option<&str>,
     reporter: &dyn Reporter,
-    save: impl AsyncFn(&TaskStatus) -> Result<bool, Error>,
+    save: impl AsyncFn(&TaskStatus) -> Result<Option<bool>, Error>,
     mut listed: impl FnMut(Vec<TaskStatus>),
 ) -> Result<Saved, Error> {
-    let (mut saved, mut from) = (Saved::default(), None);
-    loop {
-        let list = client.call(task_page(job, state, from.as_deref())).await?;
+    let mut saved = Saved::default();
+    let mut pages = selection.pages(state);
+    while let Some(mut tasks) = pages.next(client).await? {
         client.outlast_restarts();
-        let saving = stream::iter(&list.tasks).map(|task| Ok::<_, Error>(save(task)));
-        for has_result in saving.try_buffer_unordered(CONCURRENT_TASKS).try_collect::<Vec<bool>>().await? {
+        let saving = stream::iter(&tasks).map(|task| Ok::<_, Error>(save(task)));
+        let outcomes: Vec<_> = saving.try_buffer_unordered(CONCURRENT_TASKS).try_collect().await?;
+        for has_result in outcomes.into_iter().flatten() {
             *(if has_result { &mut saved.with_result } else { &mut saved.without }) += 1;
         }
         reporter.progress(&format!("{} result(s) saved", saved.with_result));
-        listed(list.tasks);
-        match list.next {
-            Some(next) => from = Some(next),
-            None => break,
-        }
+        tasks.retain(|task| selection.has(task));
+        listed(tasks);
     }
     reporter.progress("");
     Ok(saved)

@@ -26,7 +26,7 @@ pub async fn write(client: &Client, selection: &Selection, path: &Path) -> Resul
     let job = &selection.job;
     let status = client.call(calls::get_job(job)).await?;
     let (mut cases, mut with_output) = (Vec::new(), 0);
-    every_task(client, job, None, async |task| {
+    every_task(client, selection, None, async |task| {
         if !selection.has(&task) {
             return Ok(());
         }

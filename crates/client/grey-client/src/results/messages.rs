@@ -16,10 +16,8 @@ pub async fn warn_of_results(client: &Client, job: &str, reporter: &dyn Reporter
     let found = match client.call(calls::get_job_warnings(job)).await {
         Ok(found) => found,
         Err(error) => {
-            return reporter.notify(
-                NoticeKind::ResultIncomplete,
-                &format!("the results of {job} were not checked for warnings: {error}"),
-            );
+            // The status of the job stands, and a fetch looks at every result again.
+            return reporter.note(&format!("the results of {job} were not checked for warnings: {error}"));
         }
     };
     for (task, message) in &found.messages {
@@ -30,11 +28,6 @@ pub async fn warn_of_results(client: &Client, job: &str, reporter: &dyn Reporter
         reporter.notify(
             NoticeKind::ResultIncomplete,
             &format!("{least}{} results may be incomplete; {WAY_TO_EACH}", found.tasks),
-        );
-    } else if found.is_partial {
-        reporter.notify(
-            NoticeKind::ResultIncomplete,
-            &format!("{job} has too many tasks to check all of them for warnings; {WAY_TO_EACH}"),
         );
     }
 }

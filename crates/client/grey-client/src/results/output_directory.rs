@@ -48,27 +48,57 @@ fn damaged(reason: impl core::fmt::Display) -> Error {
     Error::failed(format!("the archive with the output files is damaged: {reason}"))
 }
 
-/// Unpacks the archive below a directory. Returns the paths of its files.
-pub async fn unpack(
+/// Passes an archive to a function that blocks.
+async fn read_with<T: Send + 'static>(
     mut body: Body,
-    expected: &OutputDirectory,
-    landing: &Arc<Landing>,
-    below: &Path,
-) -> Result<Vec<PathBuf>, Error> {
+    read: impl FnOnce(Pieces) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
     let (pieces, archive) = Pieces::channel();
-    let (landing, below, expected) = (landing.clone(), below.to_owned(), expected.clone());
-    let writing = tokio::task::spawn_blocking(move || write(archive, &expected, &landing, &below));
+    let reading = tokio::task::spawn_blocking(move || read(archive));
     let received = async move {
         while let Some(piece) = body.next().await? {
-            // The writer has ended, and the body may still have an error.
+            // The reader has ended, and the body may still have an error.
             if pieces.send(piece).await.is_err() && body.next().await?.is_some() {
                 break;
             }
         }
         Ok::<(), Error>(())
     };
-    let (received, written) = (received.await, writing.await.map_err(damaged)?);
-    received.and(written)
+    let (received, read) = (received.await, reading.await.map_err(damaged)?);
+    received.and(read)
+}
+
+/// Unpacks the archive below a directory. Returns the paths of its files.
+pub async fn unpack(
+    body: Body,
+    expected: &OutputDirectory,
+    landing: &Arc<Landing>,
+    below: &Path,
+) -> Result<Vec<PathBuf>, Error> {
+    let (landing, below, expected) = (landing.clone(), below.to_owned(), expected.clone());
+    read_with(body, move |archive| write(archive, &expected, &landing, &below)).await
+}
+
+/// The files and symlinks of an archive, each with the digest of its data or its target.
+pub async fn list_files(body: Body) -> Result<Vec<(PathBuf, String)>, Error> {
+    let list = |archive| {
+        let mut files = Vec::new();
+        let mut buffer = vec![0; BUFFER_BYTES];
+        for member in tar::Archive::new(archive).entries().map_err(damaged)? {
+            let mut member = member.map_err(damaged)?;
+            let mut hash = StreamDigest::new();
+            hash.update(&member.link_name_bytes().unwrap_or_default());
+            while let length @ 1.. = member.read(&mut buffer).map_err(damaged)? {
+                hash.update(buffer.get(..length).unwrap_or_default());
+            }
+            if member.header().entry_type() != EntryType::Directory {
+                files
+                    .extend(plain_path(&member.path_bytes()).map(|path| (path, hash.finish().1.to_string())));
+            }
+        }
+        Ok(files)
+    };
+    read_with(body, list).await
 }
 
 /// Writes a file of an archive.
@@ -135,6 +165,7 @@ fn write_members(
     landing.create_directory(below)?;
     let (mut order, mut merkle, mut files) = (Order::default(), Merkle::default(), Vec::new());
     let mut buffer = vec![0; BUFFER_BYTES];
+    let mut refusal = None;
     for member in tar::Archive::new(archive).entries().map_err(damaged)? {
         let mut member = member.map_err(damaged)?;
         let (name, target) =
@@ -153,12 +184,14 @@ fn write_members(
         let path = below.join(&relative);
         match kind {
             Kind::Directory => landing.create_directory(&path)?,
-            Kind::Link(_) if !link_stays_inside(name, &target) => {
-                return Err(Error::failed(format!(
-                    "the symlink `{}` leads out of the results, so it is not created",
-                    name.escape_ascii()
-                ))
-                .hint("GET /v1/tasks/{id}/outputs has all outputs as a tar archive"));
+            Kind::Link(_) if !link_stays_inside(name, &target) && !landing.stands_for_shell() => {
+                refusal.get_or_insert(
+                    Error::failed(format!(
+                        "the symlink `{}` leads out of the results, so it is not created",
+                        name.escape_ascii()
+                    ))
+                    .hint("GET /v1/tasks/{id}/outputs has all outputs as a tar archive"),
+                );
             }
             Kind::Link(_) => landing.land_link(&path, &path_of(target.clone()).ok_or_else(unusable)?)?,
             Kind::Small { .. } | Kind::Named { .. } => {
@@ -172,6 +205,7 @@ fn write_members(
         }
         merkle.add(&Entry { path: name, kind }).map_err(damaged)?;
     }
+    refusal.map_or(Ok(()), Err)?;
     match merkle.finish().digest.to_string() == expected.digest {
         true => Ok(files),
         false => Err(damaged("its files differ from those that the worker has signed")),

@@ -9,9 +9,11 @@ use grey_proof::{DIRECTORY_MARK, RootFile};
 
 use super::destination::Destination;
 use super::expired::Expired;
+use crate::connection::names::Selection;
 use crate::error::Error;
 use crate::files::atomic_file::write_whole;
 use crate::files::object_storage::must_be_local;
+use crate::outcome::report_message;
 use crate::system::path_of;
 use crate::{NoticeKind, Progress, Reporter, harmless};
 
@@ -29,24 +31,20 @@ pub fn task_page(job: &str, state: Option<&str>, from: Option<&str>) -> Call<Tas
     calls::list_job_tasks(job).limit(PAGE_TASKS).state(state).from(from)
 }
 
-/// Visits every task of a job, a page at a time.
+/// Visits every task of a selection's job, also those that are not selected.
 pub async fn every_task(
     client: &Client,
-    job: &str,
+    selection: &Selection,
     state: Option<&str>,
     mut visit: impl AsyncFnMut(TaskStatus) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut from = None;
-    loop {
-        let list = client.call(task_page(job, state, from.as_deref())).await?;
-        for task in list.tasks {
+    let mut pages = selection.pages(state);
+    while let Some(tasks) = pages.next(client).await? {
+        for task in tasks {
             visit(task).await?;
         }
-        match list.next {
-            Some(next) => from = Some(next),
-            None => return Ok(()),
-        }
     }
+    Ok(())
 }
 
 /// The status of a task once the files that it keeps after a cancel have arrived, or are lost with its worker.
@@ -82,7 +80,7 @@ pub async fn save_kept_files(
     let Some(kept) = &task.kept else {
         if task.attempt > 0 {
             reporter.notify(
-                NoticeKind::DataLost,
+                NoticeKind::ResultIncomplete,
                 &format!(
                     "{} has kept no files; this needs --keep-on-cancel, and a worker that stays in contact",
                     task.id
@@ -93,12 +91,12 @@ pub async fn save_kept_files(
     };
     // The user knows of the cancel, which is all that a plain remark says.
     if kept.notes.iter().any(|note| note.kind != NoteKind::Remark) {
-        reporter.notify(NoticeKind::ResultIncomplete, &harmless(&kept.message));
+        report_message("", kept, reporter);
     }
     let count = count_of_files(kept);
     // Without new files, a list of changes can still name removed ones.
     if count == 0 && kept.has_changes.is_none() {
-        reporter.notify(NoticeKind::DataLost, &format!("{} has kept no files", task.id));
+        reporter.note(&format!("{} has written no files", task.id));
         return Ok(());
     }
     let saved = reporter.during("fetching the output files", save_outputs(client, kept, to)).await;

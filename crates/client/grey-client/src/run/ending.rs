@@ -10,6 +10,7 @@ use crate::results::destination::{Destination, with_way_to_results};
 use crate::results::landing::Landing;
 use crate::results::task_results::{count_of_files, save_kept_files, save_outputs, save_proof};
 use crate::submission::advice::advice;
+use crate::system::plain_path;
 use crate::{NoticeKind, Progress, Reporter, environment, harmless};
 
 /// The most earlier attempts of a task with `resume` whose messages are reported.
@@ -34,10 +35,7 @@ pub async fn end(
     let result = final_result(status);
     let has_files = result.or(status.kept.as_deref()).is_some_and(|result| count_of_files(result) > 0);
     if asked.is_none() && wishes.results.is_none() && (has_files || status.awaits_files) {
-        reporter.notify(
-            NoticeKind::ResultIncomplete,
-            &format!("its files are not fetched; `grey attach {} --results DIR` does that", status.id),
-        );
+        reporter.note(&format!("`grey attach {} --results DIR` fetches its files", status.id));
     }
     if let Some(result) = result {
         return finish(wishes, asked, client, result, reporter).await;
@@ -98,26 +96,47 @@ async fn finish(
 ) -> Result<u8, Error> {
     // A failure here must not cost the summary and the proof.
     let mut saved = Ok(());
-    if let Some(results) = &wishes.results {
-        let count = count_of_files(result);
-        let fetching = reporter.during("fetching the output files", save_outputs(client, result, results));
-        saved = fetching.await.map(|()| reporter.note(&format!("{count} output file(s) in {results}")));
-        saved = results.finish(saved, reporter);
-    } else if asked.is_some() && count_of_files(result) > 0 {
-        reporter.note(&format!("`grey task result {} --results DIR` fetches its files", result.task));
+    let count = count_of_files(result);
+    // Most commands write no file, and their directory may not even exist any more.
+    let is_idle = count == 0 && result.directory.is_none() && result.has_changes != Some(true);
+    match &wishes.results {
+        Some(results) if is_idle && results.top().is_some_and(Landing::is_unnamed) => {}
+        Some(results) => {
+            saved = reporter.during("fetching the output files", fetch(client, result, asked, results)).await;
+            if saved.is_ok() {
+                reporter.notify(NoticeKind::Summary, &format!("{count} output file(s) in {results}"));
+            }
+            saved = results.finish(saved, reporter);
+        }
+        None if asked.is_some() && count > 0 => {
+            let text = format!("`grey task result {} --results DIR` fetches its files", result.task);
+            reporter.notify(NoticeKind::Summary, &text);
+        }
+        None => {}
     }
     if wishes.view.resumes {
         note_earlier_attempts(client, result, reporter).await;
     }
     let has_removed =
         wishes.results.as_ref().and_then(Destination::top).is_some_and(Landing::has_applied_removals);
+    let removals = result.notes.iter().find(|note| note.kind == NoteKind::FilesRemoved);
+    // Only a task that has removed too many files for a list gets here.
+    if let Some(note) = removals.filter(|_| {
+        !has_removed
+            && result.exit_code == 0
+            && asked.is_some_and(|task| task.list_changes)
+            && result.cached_from.is_none()
+    }) {
+        reporter.notify(NoticeKind::ResultOutdated, &harmless(&note.text));
+    }
     summarise(&if has_removed { without_removals(result) } else { result.clone() }, reporter);
     if let Some(asked) = asked {
         advise(client, asked, result, reporter).await;
     }
     if let Some(path) = &wishes.proof {
         let root = save_proof(client, &result.task, None, path).await?;
-        reporter.note(&format!("proof {}, signed under a {root} root", path.display()));
+        reporter
+            .notify(NoticeKind::Summary, &format!("proof {}, signed under a {root} root", path.display()));
         let root = match client.address() {
             Address::Http { .. } | Address::Https { .. } => {
                 "grey cluster root > root.json; grey verify --root root.json"
@@ -129,6 +148,27 @@ async fn finish(
         reporter.note(&format!("next: grey task proof {} --out proof.json", result.task));
     }
     saved.map(|()| result.exit_code).map_err(|error| with_way_to_results(error, &result.job))
+}
+
+/// Saves the files of a result. A directory that the task names as an output has only its files afterwards.
+async fn fetch(
+    client: &Client,
+    result: &TaskResult,
+    asked: Option<&TaskRequest>,
+    to: &Destination,
+) -> Result<(), Error> {
+    let named = asked.filter(|task| !task.keeps_everything() && result.exit_code == 0);
+    let (Some(task), Some(landing)) = (named, to.top()) else {
+        return save_outputs(client, result, to).await;
+    };
+    landing.begin_update()?;
+    save_outputs(client, result, to).await?;
+    for output in task.outputs.iter().chain(&task.optional_outputs).chain(&task.output_paths) {
+        if let Some(directory) = plain_path(output.trim_end_matches('/').as_bytes()) {
+            landing.set_aside_earlier_files(&directory)?;
+        }
+    }
+    Ok(())
 }
 
 /// The result without the note that removed files stay.

@@ -1,4 +1,4 @@
-//! The labels from which a bundle is made later, and the things that will keep a reviewer from verifying it.
+//! The labels from which a bundle is made later.
 
 use std::collections::BTreeSet;
 
@@ -8,51 +8,22 @@ use grey_request::BUILDS_LABEL;
 use grey_request::limits::{LABELS, NAME_BYTES};
 use grey_taskfile::{Kind, TaskFacts};
 
-use crate::environment::{Built, file_name};
-use crate::files::commit::{Claim, Files, record_commit};
-use crate::{Reporter, harmless};
+use crate::Reporter;
+use crate::environment::Built;
+use crate::files::commit::{Claim, record_commit};
 
 /// A schedule and a re-execution each add a label.
 const MAX_LABELS: usize = LABELS - 2;
 
-/// Labels a job with its commit and the builds of its environments. Returns the gaps that its bundle will have.
-pub(super) fn record(
-    job: &mut JobRequest,
-    inputs: &Inputs,
-    built: &[Built],
-    reporter: &dyn Reporter,
-) -> BTreeSet<String> {
+/// Labels a job with its commit and the builds of its environments.
+pub(super) fn record(job: &mut JobRequest, inputs: &Inputs, built: &[Built], reporter: &dyn Reporter) {
     built.iter().flat_map(|one| &one.evidence.files).for_each(|file| inputs.note_read(file));
     record_commit(job, inputs, reporter);
-    let mut gaps = BTreeSet::new();
     let builds = BTreeSet::from_iter(built.iter().flat_map(|one| &one.evidence.builds).map(String::as_str));
     let builds = Vec::from_iter(builds).join(" ");
-    if builds.len() > NAME_BYTES || (job.labels.len() >= MAX_LABELS && !builds.is_empty()) {
-        gaps.insert("its labels have no room for the builds of its environments".to_owned());
-    } else if !builds.is_empty() {
+    if !builds.is_empty() && builds.len() <= NAME_BYTES && job.labels.len() < MAX_LABELS {
         job.labels.insert(BUILDS_LABEL.to_owned(), builds);
     }
-    if let Some((Claim { files: Files::Differ, .. }, differences)) = Claim::of_labels(&job.labels) {
-        gaps.insert(format!("its files differ from HEAD by {differences}"));
-    }
-    for one in built.iter().filter(|one| !one.evidence.gaps.is_empty()) {
-        let all = Vec::from_iter(one.evidence.gaps.iter().map(String::as_str)).join(", and ");
-        gaps.insert(format!("for the environment of {}, {all}", file_name(&one.source)));
-    }
-    let has = |test: fn(&grey_api::TaskRequest) -> bool| job.tasks.iter().any(test);
-    let of_tasks = [
-        (
-            has(|task| !task.secret_env.is_empty()),
-            "no signature covers the names in `secret_env` or --env-file",
-        ),
-        (has(|task| task.gang.is_some()), "no signature covers a gang"),
-        (
-            inputs.pinned_images().iter().any(|(name, _)| name.digest.is_none()),
-            "an image has a tag instead of a digest",
-        ),
-    ];
-    gaps.extend(of_tasks.into_iter().filter(|(applies, _)| *applies).map(|(_, gap)| gap.to_owned()));
-    gaps
 }
 
 /// Gives commands the commit that [`record`] has found. A task has no `.git` in which it could look.
@@ -62,15 +33,5 @@ pub(super) fn tell_commit(job: &mut JobRequest, facts: &[TaskFacts]) {
         if facts.kind == Kind::Command {
             task.commit = Some(commit.clone());
         }
-    }
-}
-
-/// Only a job of a repository is likely to be published.
-pub(super) fn report(job: &JobRequest, gaps: BTreeSet<String>, reporter: &dyn Reporter) {
-    if !gaps.is_empty() && Claim::of_labels(&job.labels).is_some() {
-        reporter.note(&harmless(&format!(
-            "a reviewer with a clone could not verify this job: {}",
-            Vec::from_iter(gaps).join("; ")
-        )));
     }
 }

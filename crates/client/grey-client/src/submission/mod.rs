@@ -4,7 +4,6 @@ pub mod advice;
 pub mod dry_run;
 pub mod env_file;
 mod evidence;
-pub mod outputs;
 pub mod prepare;
 pub mod standard_input;
 pub mod stream;
@@ -16,9 +15,8 @@ use std::collections::BTreeSet;
 use grey_api::{Client, JobCreated, JobRequest, ScheduleRequest, ScheduleStatus, TaskRequest, calls};
 use grey_inputs::Inputs;
 use grey_proof::Digest;
-use grey_request::{BUILDS_LABEL, COMMIT_LABELS};
+use grey_request::{BUILDS_LABEL, COMMIT_LABELS, LAYOUT_LABELS};
 use grey_taskfile::{Prepared, TaskFacts};
-use outputs::{has_project, keep_changes, keep_unasked_changes, keeps_changes, raise_output_limit};
 use prepare::Ready;
 
 use crate::Reporter;
@@ -26,10 +24,12 @@ use crate::connection::session::{Target, connect};
 use crate::connection::submit::{Keyed, note_duplicate, submit_job, warn_of};
 use crate::environment::{BuildSettings, Environments};
 use crate::error::Error;
+use crate::files::commit::MAX_OTHER_LABELS;
 use crate::files::local_inputs::Reading;
 use crate::files::upload;
 use crate::results::cache::restrict_cache;
 use crate::results::destination::Destination;
+use crate::results::layout;
 
 /// The command that submits a job.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,6 @@ pub struct Submission<'a> {
     /// The place to which the command will fetch the results.
     pub results: Option<&'a Destination>,
     origin: Origin,
-    is_like_shell: bool,
     facts: Vec<TaskFacts>,
     shell_variables: BTreeSet<String>,
 }
@@ -62,29 +61,24 @@ impl<'a> Submission<'a> {
         origin: Origin,
     ) -> Result<Submission<'a>, Error> {
         let environments = Environments::of(&prepared, reading)?;
-        let Prepared { request, inputs, is_like_shell, facts, .. } = prepared;
-        Ok(Submission {
-            request,
-            inputs,
-            environments,
-            results,
-            origin,
-            is_like_shell,
-            facts,
-            shell_variables,
-        })
+        let layout_labels = layout::labels(&prepared, origin == Origin::Map);
+        let Prepared { mut request, inputs, facts, .. } = prepared;
+        if request.labels.len() + layout_labels.len() <= MAX_OTHER_LABELS {
+            request.labels.extend(layout_labels);
+        }
+        Ok(Submission { request, inputs, environments, results, origin, facts, shell_variables })
     }
 
-    /// Says which files the tasks keep. Cache keys depend on these steps, so a dry run takes them, too.
+    /// Adds what depends on the cluster and on the place of the results. Cache keys depend on it, so a dry run takes them, too.
     fn complete(&mut self, target: &Target, reporter: &dyn Reporter) {
         let JobRequest { tenant, tasks, .. } = &mut self.request;
         *tenant = tenant.take().or_else(|| target.tenant());
-        match self.results {
-            Some(_) => tasks.iter_mut().filter(|task| has_project(task)).for_each(keep_changes),
-            None => keep_unasked_changes(tasks),
-        }
-        if self.origin == Origin::Run && self.is_like_shell {
-            for task in tasks.iter_mut() {
+        for task in tasks.iter_mut() {
+            // With `verify` or `reproducible`, a second run is compared by these files, so the user has to ask for them.
+            if self.results.is_some() && task.has_project() && !task.has_outputs() {
+                task.optional_outputs.push(TaskRequest::EVERYTHING.to_owned());
+            }
+            if self.origin == Origin::Run {
                 let project =
                     self.inputs.project_of(task).and_then(|(project, _)| project.canonicalize().ok());
                 task.list_changes =
@@ -107,25 +101,16 @@ impl<'a> Submission<'a> {
         if let Some(results) = results {
             results.note_cluster(target);
             // The files of a task file land in a directory for their task or stage.
-            results.note_inputs(&inputs, origin != Origin::Submit && request.tasks.iter().all(keeps_changes));
+            let keeps_all = request.tasks.iter().all(TaskRequest::keeps_everything);
+            results.note_inputs(&inputs, origin != Origin::Submit && keeps_all);
             results.check().await?;
         }
         let client = connect(target, reporter).await?;
         client.act_for(request.tenant.as_deref());
         upload::send(&inputs, &client, reporter).await?;
         let built = environments.provide(&mut request, build, target, &client, reporter).await?;
-        let mut gaps = evidence::record(&mut request, &inputs, &built, reporter);
+        evidence::record(&mut request, &inputs, &built, reporter);
         evidence::tell_commit(&mut request, &facts);
-        if !shell_variables.is_empty() {
-            gaps.insert("`kind = \"command\"` gives its tasks variables of this shell".to_owned());
-        }
-        if origin == Origin::Submit {
-            evidence::report(&request, gaps, reporter);
-        }
-        // The tenant of a schedule can get a storage quota at any time.
-        let is_chosen =
-            |task: &TaskRequest| origin == Origin::Map || (has_project(task) && origin != Origin::Schedule);
-        raise_output_limit(&mut request, is_chosen, &client).await;
         // Retries would wait for room in the quota.
         let client = if request.within_quota { client.with_retries(None) } else { client };
         Ok(Sent { client, request, shell_variables, inputs, target, reporter })
@@ -157,7 +142,7 @@ impl Sent<'_> {
     /// A digest of the job without the parts that differ between two runs of one script, as in a fresh clone.
     fn fingerprint(&self) -> String {
         let mut request = self.request.clone();
-        for label in COMMIT_LABELS.into_iter().chain([BUILDS_LABEL]) {
+        for label in COMMIT_LABELS.into_iter().chain(LAYOUT_LABELS).chain([BUILDS_LABEL]) {
             request.labels.remove(label);
         }
         for task in &mut request.tasks {

@@ -104,7 +104,8 @@ impl<'a> Rules<'a> {
             let mut history = History::open(&question.project);
             for (path, facts) in &files {
                 // A symlink in a fetched directory has no data of its own, and one that leads elsewhere gets its question.
-                if facts.is_symlink() {
+                // An empty file is often the one that the shell has just opened for the output of this command.
+                if facts.is_symlink() || (facts.is_file() && facts.len() == 0) {
                     continue;
                 }
                 let digest =

@@ -131,10 +131,9 @@ impl Shell {
 
     /// A value whose paths into the project lead to the task's own copy.
     fn in_task(&self, name: &str, value: &str, task: &TaskRequest) -> String {
-        let has_project = task.directories.iter().any(|directory| directory.path.is_empty());
         let is_elsewhere = task.workdir.as_ref().is_some_and(|path| path.starts_with('/'));
         let names_programs = REAL_PLACES.contains(&name) || meaning(name) == Meaning::Activation;
-        if !has_project || is_elsewhere || names_programs {
+        if !task.has_project() || is_elsewhere || names_programs {
             return value.to_owned();
         }
         let mut parts = Vec::new();

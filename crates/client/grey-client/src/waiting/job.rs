@@ -9,7 +9,7 @@ use super::SILENT_MS;
 use super::bars::JobBars;
 use crate::connection::retry::await_cluster;
 use crate::error::{ANSWER_IS_NO, Error};
-use crate::outcome::outcome;
+use crate::outcome::{STOPPING, is_stopping, outcome};
 use crate::results::failures::{MAX_ERRORS, report_error};
 use crate::results::task_results::task_page;
 use crate::system::interrupts;
@@ -18,12 +18,6 @@ use crate::{Reporter, harmless};
 /// Maximum number of failed tasks to read for the causes of a failure.
 const MAX_FAILURES: u64 = 10_000;
 const CAUSES_SHOWN: usize = 8;
-pub const STOPPING: &str = "cancelled tasks are still stopping, for at most their `stop_grace`";
-
-/// Whether a job has only cancelled tasks left, which still run on their workers.
-pub fn is_stopping(job: &JobStatus) -> bool {
-    !job.ended && job.counts.pending + job.counts.assigned + job.counts.running == 0
-}
 
 /// Why no task of a job runs, if all that are left wait.
 pub async fn waiting_reason(client: &Client, job: &JobStatus) -> Result<Option<String>, ClientError> {

@@ -57,7 +57,7 @@ pub async fn wait(
                     if reason.is_some() && reason != said {
                         let why = harmless(reason.as_deref().unwrap_or_default());
                         let waits = if status.disconnected.is_some() || status.state == "running" { "" } else { " waits" };
-                        reporter.note(&format!("{task}{waits}: {why}"));
+                        reporter.notify(NoticeKind::Delay, &format!("{task}{waits}: {why}"));
                         if said.is_none() && status.state != "running" {
                             note_queue(client, task, reporter).await;
                         }

@@ -13,7 +13,8 @@ use super::file::read;
 use crate::keys::schema::schema;
 
 /// Tasks that are accepted. Each is the only one of its job.
-const GOOD: [&str; 64] = [
+const GOOD: [&str; 65] = [
+    r#"{"command":"echo $A | sort"}"#,
     r#"{"command":["x"],"gpu":0.25,"gpu_model":"a100","gpu_memory":"40GB","preempt":true}"#,
     r#"{"command":["x"],"gpu":"2","gang":4,"resume":true,"preemptible":false}"#,
     r#"{"command":["x"],"cache":true}"#,
@@ -97,8 +98,8 @@ const BAD: [(&str, &str); 80] = [
     (r#"{"command":[]}"#, "names no program"),
     (r#"{"command":null}"#, "names no program"),
     (r#"{"command":[""]}"#, "empty"),
-    (r#"{"command":"echo hi"}"#, "[\"echo\", \"hi\"]"),
-    (r#"{"command":"echo $A | sort"}"#, "[\"sh\", \"-c\", \"echo $A | sort\"]"),
+    (r#"{"command":" "}"#, "a line of shell"),
+    (r#"{"command":true}"#, "a line of shell"),
     (r#"{"command":["x",["y"]]}"#, "a text is expected, not a list"),
     (r#"{"command":["x",{"y":1}]}"#, "a text is expected, not a table"),
     (r#"{"command":["x\u0000"]}"#, "NUL"),

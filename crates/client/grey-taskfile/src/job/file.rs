@@ -104,7 +104,10 @@ fn prepare(
     builder.add(job);
     builder.check();
     builder.problems.into_result(path, text)?;
-    Ok(builder.prepared)
+    let mut prepared = builder.prepared;
+    prepared.file = path.canonicalize().ok();
+    super::grids::sign(&mut prepared);
+    Ok(prepared)
 }
 
 /// The program that runs a script.

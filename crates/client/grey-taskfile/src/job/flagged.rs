@@ -87,17 +87,26 @@ impl FlaggedTask {
         }
     }
 
-    /// The directory for the results of `grey run`: the one that is named, or else the project of the defaults.
+    /// The directory for the results of a command: the one that is named, or else its project. Without a project, the
+    /// files that nobody has named come back to the current directory.
     ///
     /// # Errors
     /// One is named, and the task keeps no files.
     pub fn results(&self, named: Option<&Path>) -> Result<Option<PathBuf>, Error> {
         let has_outputs = ["outputs", "optional_outputs", "output_paths"].iter().any(|key| self.has(key));
-        if named.is_some() && !has_outputs && self.project().is_none() {
+        let is_compared = self.has("verify") || self.has("reproducible");
+        if named.is_some() && is_compared && !has_outputs && self.project().is_none() {
             return Err(Error::usage("--results needs files to fetch")
                 .hint("add --out, --optional-out, --output-path or --project"));
         }
-        Ok(named.map(Path::to_owned).or_else(|| Some(PathBuf::from(&self.own_project()?.top))))
+        if let Some(place) =
+            named.map(Path::to_owned).or_else(|| Some(PathBuf::from(&self.own_project()?.top)))
+        {
+            return Ok(Some(place));
+        }
+        let stands_for_shell =
+            !has_outputs && !is_compared && !self.has("workdir") && self.project().is_none();
+        Ok(stands_for_shell.then(|| PathBuf::from(".")))
     }
 
     fn paths(&self, key: &'static str) -> impl Iterator<Item = &Path> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::TaskRequest;
+use grey_api::stage_layout::task_directories;
 use grey_directory::MAX_FILES;
 use grey_document::problems::shown;
 use grey_document::spelling::written;
@@ -11,6 +12,7 @@ use grey_io::pattern::Pattern;
 use grey_request::IN_PLACE;
 use serde_json::json;
 
+use super::items::roots;
 use super::places::Places;
 
 /// The tasks of one name: how many there are, and the files that each of them surely leaves.
@@ -60,7 +62,10 @@ pub fn problems(format: Format, tasks: &[TaskRequest]) -> Vec<(usize, String)> {
         for input in task.inputs_from.iter().filter(|input| !task.items_after.contains(&input.task)) {
             let Some(source) = sources.get(input.task.as_str()) else { continue };
             let from = shown(&input.task);
-            if let Some((file, count)) = source.named.iter().find(|(_, count)| **count > 1) {
+            // Elsewhere, each task gets a directory for its files.
+            if input.path == IN_PLACE
+                && let Some((file, count)) = source.named.iter().find(|(_, count)| **count > 1)
+            {
                 found.push((position, same_name(format, &from, file, *count)));
             }
             if let Some(file) = places.file_instead_of(&input.path).filter(|_| source.files > 0) {
@@ -135,15 +140,38 @@ fn shared_names(tasks: &[TaskRequest], in_place: bool) -> Vec<(usize, String)> {
 
 /// The message for a file that several tasks leave under one name.
 fn same_name(format: Format, from: &str, file: &str, count: u64) -> String {
-    let (stem, end) = file.rsplit_once('.').unwrap_or((file, ""));
-    let (file, stem, end) = (shown(file), shown(stem), shown(end));
-    let outputs = |pattern: String| written(format, "outputs", &json!([pattern]));
     format!(
-        "{count} tasks `{from}` leave a file `{file}` each, and one directory can have only one; let them write \
-         `{stem}-$GREY_INDEX.{end}`, with {}; if `{file}` is a directory, write {}",
-        outputs(format!("{stem}-*.{end}")),
-        outputs(format!("{file}/**"))
+        "{count} tasks `{from}` leave a file `{}` each, and the working directory can have only one; with {}, each \
+         task gets a directory there",
+        shown(file),
+        written(format, "to", &json!(from))
     )
+}
+
+/// Whether every task of an array would leave its files under the same names.
+fn has_fixed_names(task: &TaskRequest) -> bool {
+    task.keeps_everything() || task.outputs.iter().any(|pattern| is_name(task, pattern))
+}
+
+/// A server gives gathered rows their directories only if their files clash, and those of a single row never do.
+/// `only_rows` has the item of each grid of one row.
+pub(super) fn gather_only_rows(tasks: &mut [TaskRequest], only_rows: &BTreeMap<String, Option<String>>) {
+    let mut directories = BTreeMap::new();
+    for (task, root) in roots(tasks).filter(|(task, _)| has_fixed_names(task)) {
+        if let (Some(name), Some(row)) = (&task.name, root.name.as_ref().and_then(|name| only_rows.get(name)))
+        {
+            directories.insert(name.clone(), task_directories(&[(row.clone(), 0)]).concat());
+        }
+    }
+    for task in tasks {
+        for input in task.inputs_from.iter_mut().filter(|input| input.path != IN_PLACE) {
+            if let Some(directory) =
+                directories.get(&input.task).filter(|_| !task.items_after.contains(&input.task))
+            {
+                input.path = format!("{}/{directory}", input.path);
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -160,19 +188,19 @@ mod tests {
             outputs: outputs.iter().map(|output| (*output).to_owned()).collect(),
             ..TaskRequest::default()
         };
-        let inputs_from = vec![OutputsRequest { task: "part".to_owned(), path: "in".to_owned() }];
+        let inputs_from = vec![OutputsRequest { task: "part".to_owned(), path: IN_PLACE.to_owned() }];
         let last = TaskRequest { inputs_from, ..TaskRequest::default() };
         let tasks: Vec<TaskRequest> = sources.iter().map(source).chain([last]).collect();
         problems(Format::Toml, &tasks)
     }
 
     #[test]
-    fn gathered_files_of_one_name_are_refused() {
+    fn files_of_one_name_are_refused_in_place() {
         for sources in [&[(3, &["result.txt"][..])][..], &[(1, &["a.c", "*.gz"]), (1, &["a.c"])]] {
             assert_eq!(gathered(sources).len(), 1, "{sources:?}");
         }
         let message = gathered(&[(3, &["result.txt"])]).remove(0).1;
-        assert!(message.contains("outputs = [\"result-*.txt\"]"), "{message}");
+        assert!(message.contains("to = \"part\""), "{message}");
         assert_eq!(gathered(&[(3, &["dist"])]), []);
         for sources in
             [&[(3, &["*.txt"][..])][..], &[(1, &["a.c"])], &[(1, &["a.c"]), (1, &["b.c"])], &[(9, &[])]]

@@ -18,6 +18,17 @@ fn api_key(key: &str) -> &str {
     TASK.field(key).map_or(key, |field| field.api)
 }
 
+/// The line of a task that names no outputs, with the pattern that keeps them all.
+fn with_outputs(mut task: TaskRequest, line: &str) -> Option<String> {
+    if task.has_outputs() {
+        return None;
+    }
+    task.keep_unnamed_outputs();
+    let mut members: Map<String, Json> = task.has_outputs().then(|| serde_json::from_str(line).ok())??;
+    members.insert("optional_outputs".to_owned(), json!(task.optional_outputs));
+    Some(Json::Object(members).to_string())
+}
+
 /// The line as the HTTP API reads it, if it has another form.
 ///
 /// # Errors
@@ -45,8 +56,8 @@ pub fn translated(line: &str) -> Result<Option<String>, String> {
     if !line.starts_with('{') {
         return Err("a task is expected, such as {\"command\": [\"true\"]}".to_owned());
     }
-    if serde_json::from_str::<TaskRequest>(line).is_ok() {
-        return Ok(None);
+    if let Ok(task) = serde_json::from_str::<TaskRequest>(line) {
+        return Ok(with_outputs(task, line));
     }
     let document = syntax::parse(Format::Json, line)
         .map_err(|problems| problems.into_iter().next().map(|problem| problem.message).unwrap_or_default())?;
@@ -93,7 +104,10 @@ pub fn translated(line: &str) -> Result<Option<String>, String> {
     reader.problems.into_message()?;
     let request = Json::Object(request);
     match serde_json::from_value::<TaskRequest>(request.clone()) {
-        Ok(_) => Ok(Some(request.to_string())),
+        Ok(task) => {
+            let line = request.to_string();
+            Ok(with_outputs(task, &line).or(Some(line)))
+        }
         Err(error) => Err(format!("{error}; only a task file sends files to its tasks")),
     }
 }
@@ -144,7 +158,9 @@ mod tests {
             (r#"{"command":["x"],"each":{"range":"3..5"}}"#, r#"{"command":["x"],"count":3,"first_item":3}"#),
             (r#"{"timeout_ms":5,"disk":"1B"}"#, r#"{"disk_bytes":1,"timeout_ms":5}"#),
         ] {
-            assert_eq!(translated(line).unwrap().as_deref(), Some(expected));
+            let mut expected: Json = serde_json::from_str(expected).unwrap();
+            expected["optional_outputs"] = json!(["**"]);
+            assert_eq!(serde_json::from_str::<Json>(&translated(line).unwrap().unwrap()).unwrap(), expected);
         }
     }
 
@@ -154,8 +170,14 @@ mod tests {
             field.api != field.name && !["directories", "environment_layers"].contains(&field.api)
         });
         let keys: String = renamed.map(|field| format!("\"{}\":null,", field.api)).collect();
-        let keys = keys + r#""first_item":null,"inputs_from":[],"directories":[],"environment_layers":[]"#;
-        for line in [r#"{ "command": ["x"], "timeout_ms": 10 }"#, &format!("{{{keys}}}"), ""] {
+        let keys = keys
+            + r#""first_item":null,"inputs_from":[],"directories":[],"environment_layers":[],"outputs":["a"]"#;
+        for line in [
+            r#"{ "command": ["x"], "outputs": ["a"] }"#,
+            r#"{"executor":"noop"}"#,
+            &format!("{{{keys}}}"),
+            "",
+        ] {
             assert_eq!(translated(line), Ok(None), "{line}");
         }
     }
@@ -164,7 +186,7 @@ mod tests {
     fn wrong_line_is_refused_with_field() {
         for (line, said) in [
             (r#"{"command":["x"],"env":{"A":"1","A":"2"}}"#, "duplicate key `A`"),
-            (r#"{"command":"echo hi"}"#, r#""command": ["echo", "hi"]"#),
+            (r#"{"command":" "}"#, "a line of shell is expected"),
             (r#"{"command":["x"],"timeout":"10"}"#, "`timeout`"),
             ("{", "one line"),
             (r#"{"command":["x"],"each":{"range":"1..3"},"count":9}"#, "`each` and `count` exclude"),

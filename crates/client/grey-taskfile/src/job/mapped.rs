@@ -7,7 +7,7 @@ use grey_api::TaskRequest;
 use grey_document::problems::shown;
 use grey_inputs::{Error, Inputs};
 use grey_io::text;
-use grey_request::{has_placeholder, limits};
+use grey_request::{has_placeholder, limits, quote_placeholders};
 
 use super::braces::Array;
 use super::flagged::FlaggedTask;
@@ -74,6 +74,25 @@ impl Subdirectory {
     }
 }
 
+/// The words of the command of `grey map`. A single one that is no program is a line of shell, as for GNU parallel.
+pub fn map_command(words: &[String]) -> Vec<String> {
+    match words {
+        [line] if line.contains([' ', '\n', ';', '|', '<', '>']) && !Path::new(line).is_file() => {
+            let has_item = has_placeholder(words) || line.contains(grey_variables::ITEM);
+            let line = if has_item { line.clone() } else { format!("{} {{}}", line.trim_end()) };
+            vec!["sh".to_owned(), "-c".to_owned(), line]
+        }
+        _ => words.to_vec(),
+    }
+}
+
+fn place_item(task: &mut TaskRequest) -> Result<(), Error> {
+    if !has_placeholder(&task.command) {
+        task.command.push("{}".to_owned());
+    }
+    quote_placeholders(task, &[]).map_err(|error| Error::usage(error.to_string()))
+}
+
 /// Makes an array of a task, with an item for each line of `bytes`. A command without a placeholder gets the item as
 /// its last word. Returns notes for the user.
 ///
@@ -131,11 +150,10 @@ pub fn map_lines(
         lines.push(b'\n');
     }
     task.private_inputs = inputs.private_inputs(task);
-    if !has_placeholder(&task.command) {
-        task.command.push("{}".to_owned());
-    }
+    task.placeholders = true;
+    place_item(task)?;
     task.count = Some(u32::try_from(items().count()).unwrap_or(u32::MAX));
-    (task.items, task.placeholders) = (Some(inputs.add_bytes(lines)), true);
+    task.items = Some(inputs.add_bytes(lines));
     let directory =
         texts.iter().find(|item| Path::new(item).is_dir()).filter(|_| !flags.has_unnamed_project());
     let note = match (directory, texts.first().filter(|_| !places.is_empty())) {

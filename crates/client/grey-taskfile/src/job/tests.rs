@@ -379,12 +379,12 @@ fn task_file_is_read_as_editors_save_it() {
 #[test]
 fn all_problems_are_reported_with_line_field_and_replacement() {
     let directory = tempfile::tempdir().unwrap();
-    let text = "version: 3\ntask:\n- name: build\n  command: make all\n  memory: 512M\n  retires: 3\n- command: [x]\n  after: biuld\n  env:\n  - MODE=fast\n  timeout: 10\n  each: {items: [a, {b: 1, b: 2}]}\n";
+    let text = "version: 3\ntask:\n- name: build\n  command: { make: all }\n  memory: 512M\n  retires: 3\n- command: [x]\n  after: biuld\n  env:\n  - MODE=fast\n  timeout: 10\n  each: {items: [a, {b: 1, b: 2}]}\n";
     let message = prepared(directory.path(), "job.yaml", text).err().unwrap().message;
     let lines: Vec<&str> = message.lines().skip(1).map(str::trim).collect();
     for (line, said) in lines.iter().zip([
         "line 1, `version`: it is 3; a whole number from 1 to 2 is expected; write version: 2",
-        "line 4, task 1 `build`, `command`: a list of the program and its arguments is expected; write command: [\"make\", \"all\"], or",
+        "line 4, task 1 `build`, `command`: a list of the program and its arguments is expected",
         "line 5, task 1 `build`, `memory`: it is `512M`; ",
         "line 6, task 1 `build`, `retires`: the key is unknown; did you mean `retries`?",
         "line 8, task 2, `after[0]`: it names `biuld`, and no task has that name; did you mean `build`?",
@@ -630,7 +630,8 @@ fn input_from_a_task_without_outputs_gets_a_remark() {
         );
         prepared(directory.path(), "job.yaml", &text).unwrap().notes
     };
-    assert!(notes("")[0].starts_with("`a` names no outputs"), "{:?}", notes(""));
+    assert!(notes(", reproducible: true")[0].starts_with("`a` names no outputs"));
+    assert_eq!(notes(""), [] as [String; 0]);
     for key in ["outputs", "optional_outputs", "output_paths"] {
         assert_eq!(notes(&format!(", {key}: f")), [] as [String; 0], "{key}");
     }

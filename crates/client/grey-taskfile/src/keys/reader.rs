@@ -203,16 +203,10 @@ impl<'a> Reader<'a> {
                     kind(node)
                 ));
             };
-            let list = advice::command(text);
-            let instead = self.instead(&list);
-            let is_shell = list.get(0).is_some_and(|program| program == "sh");
-            let or = if is_shell {
-                String::new()
-            } else {
-                format!(", or {} for a line of shell", self.instead(&json!(["sh", "-c", shown(text.trim())])))
-            };
-            return self
-                .wrong(format!("a list of the program and its arguments is expected; write {instead}{or}"));
+            if matches!(node.value, Value::Bare(_)) || text.trim().is_empty() {
+                return self.wrong("a line of shell is expected, or a list of the program and its arguments");
+            }
+            return Some(json!(["sh", "-c", self.read(node, &super::options::WORD)?]));
         };
         let words = self.each(words, |reader, word| reader.read(word, &super::options::WORD))?;
         if words.first().is_some_and(|program| program == "") {

@@ -124,7 +124,7 @@ fn keywords(of: &'static Shape, definitions: &mut BTreeMap<&'static str, Json>) 
             let word = shape(&super::options::WORD, false, definitions);
             let mut program = word.clone();
             add(&mut program, json!({ "minLength": 1 }));
-            json!({ "maxItems": limits::COMMAND_WORDS, "prefixItems": [program], "items": word })
+            json!({ "maxItems": limits::COMMAND_WORDS, "prefixItems": [program], "items": word, "pattern": r"\S" })
         }
         Shape::List(of, from, to) => {
             let item = shape(of, false, definitions);

@@ -92,7 +92,7 @@ pub static JOB: Table = Table {
     schema: Some(|| {
         let executor =
             |name: &str| json!({ "required": ["executor"], "properties": { "executor": { "const": name } } });
-        let command = json!({ "required": ["command"], "properties": { "command": { "type": "array", "minItems": 1 } } });
+        let command = json!({ "required": ["command"], "properties": { "command": { "type": ["array", "string"], "minItems": 1 } } });
         let tasks = |rule: serde_json::Value| json!({ "properties": { "task": { "items": rule, "if": { "type": "object" }, "then": rule } } });
         let defaults = |rule: serde_json::Value| {
             json!({
@@ -211,7 +211,7 @@ pub static TASK: Table = Table {
         &[
             field("name", "A name within the job.", Shape::Text(&NAME))
                 .flag(flag("name", "NAME", options::JOB).help("Name of the task and of its job")),
-            field("command", "Program and arguments.", Shape::Command),
+            field("command", "Program and arguments, or a line for `sh -c`.", Shape::Command),
             field(
                 "kind",
                 "A `command` stands in for your shell, as `grey run` does: it gets the variables that matter, and the Git \

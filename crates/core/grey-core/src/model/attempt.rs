@@ -218,17 +218,26 @@ tagged_fields! {
         private_outputs: Box<[String]> = 9, since COMMAND_LEVEL;
         /// The option `time_order` of its task, with the finding whether it has mattered.
         time_order: Box<TimeOrder> = 10, since COMMAND_LEVEL;
+        /// The paths that a cached task without a project has looked for in vain, if there are any.
+        missing_inputs: Box<[String]> = 11, since COMMAND_LEVEL;
+        /// The order of its standard output and standard error, in an encoding of workers, if they have alternated.
+        stream_order: Box<Content> = 12, since COMMAND_LEVEL;
     }
 }
 
 impl ResultFields {
-    /// The lists of its reads and of its changes.
+    /// The lists of its reads, of its changes, and of the order of its streams.
     pub fn lists(&self) -> impl Iterator<Item = &Content> {
-        self.reads.iter().map(|reads| &reads.list).chain(self.changes.as_deref())
+        self.reads
+            .iter()
+            .map(|reads| &reads.list)
+            .chain(self.changes.as_deref())
+            .chain(self.stream_order.as_deref())
     }
 
     pub fn lists_mut(&mut self) -> impl Iterator<Item = &mut Content> {
-        self.reads.iter_mut().map(|reads| &mut reads.list).chain(self.changes.as_deref_mut())
+        let reads = self.reads.iter_mut().map(|reads| &mut reads.list);
+        reads.chain(self.changes.as_deref_mut()).chain(self.stream_order.as_deref_mut())
     }
 }
 

@@ -112,6 +112,8 @@ pub fn path_list_bytes(paths: &[String]) -> usize {
 
 /// Bytes of the list of a task's input times, and of the list of an attempt's changes.
 pub const FILE_LIST_BYTES: u64 = 60 * 1024 * 1024;
+/// The most bytes of the order of an attempt's streams.
+pub const STREAM_ORDER_BYTES: u64 = 16 * 1024 * 1024;
 
 /// The longest timeout: 30 days, in milliseconds.
 pub const TIMEOUT_MS: u64 = 30 * 24 * 3_600 * 1_000;

@@ -455,18 +455,21 @@ fn check_shape(body: &Report) -> Result<(), Rejection> {
         {
             return refuse("reads", "are too long for a report", limits::INLINE_OUTPUT_BYTES as u64);
         }
-        if run
-            .result
-            .added
-            .changes
-            .as_deref()
-            .is_some_and(|list| !fits(list) || list.size_bytes() > limits::FILE_LIST_BYTES)
-        {
-            return refuse("changes", "are too long for a report", limits::INLINE_OUTPUT_BYTES as u64);
+        let added = &run.result.added;
+        for (field, list, most_bytes) in [
+            ("changes", &added.changes, limits::FILE_LIST_BYTES),
+            ("stream_order", &added.stream_order, limits::STREAM_ORDER_BYTES),
+        ] {
+            if list.as_deref().is_some_and(|list| !fits(list) || list.size_bytes() > most_bytes) {
+                return refuse(field, "are too long for a report", limits::INLINE_OUTPUT_BYTES as u64);
+            }
         }
-        let private_outputs = run.result.added.private_outputs.as_deref().unwrap_or_default();
-        if limits::path_list_bytes(private_outputs) > limits::PATH_LIST_BYTES {
-            return refuse("private_outputs", "are too many", limits::PATH_LIST_BYTES as u64);
+        for (field, paths) in
+            [("private_outputs", &added.private_outputs), ("missing_inputs", &added.missing_inputs)]
+        {
+            if limits::path_list_bytes(paths.as_deref().unwrap_or_default()) > limits::PATH_LIST_BYTES {
+                return refuse(field, "are too many", limits::PATH_LIST_BYTES as u64);
+            }
         }
         let notes = run.result.added.notes.as_deref().unwrap_or_default();
         if notes.len() > limits::RESULT_NOTES

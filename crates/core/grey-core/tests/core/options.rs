@@ -18,6 +18,7 @@ const OPTIONS: TaskOptions = TaskOptions {
     time_order: None,
     absent_files: None,
     output_directories: None,
+    keep_all: None,
     limits: None,
     full_isolation: None,
     secrets: None,
@@ -327,7 +328,7 @@ fn published_options_keep_their_form() {
         [
             1, 2, 5, 6, 8, 9, 13, 14, 20, 22, 23, 24, 27, 28, 31, 32, 33, 34, 35, 36, 42, 43, 44, 45, 46, 47,
             50, 53, 54, 68, 76, 90, 92, 93, 94, 95, 256, 257, 258, 259, 260, 264, 268, 270, 271, 280, 281,
-            282, 283, 284, 285, 286, 287, 288, 289
+            282, 283, 284, 285, 286, 287, 288, 289, 290
         ]
     );
     assert_eq!(OPTIONS.required().iter().collect::<Vec<_>>(), [("stop_grace_ms", Ability::StopGrace)]);

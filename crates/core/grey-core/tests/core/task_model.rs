@@ -86,6 +86,10 @@ fn text() -> String {
     "x".to_owned()
 }
 
+#[expect(
+    clippy::too_many_lines,
+    reason = "only a single list makes the compiler demand a case for each option"
+)]
 fn cases_with(digest: Digest, directory: DirectoryReference, part: ArrayPart, set: Option<()>) -> Vec<Case> {
     cases! {
         name = text() => Hit;
@@ -115,6 +119,7 @@ fn cases_with(digest: Digest, directory: DirectoryReference, part: ArrayPart, se
         offered_input = Some(grey_core::OfferedInput::Withheld) => Miss, Keeps;
         absent_files = Some([text()].into()) => Hit, Keeps;
         output_directories = set => Hit, Keeps;
+        keep_all = set => Hit, Keeps;
         directories = Some(vec![InputDirectory { path: text(), content: directory }]) => Miss, Keeps;
         trees = Some(vec![TaskTree { place: "/".to_owned(), blob: blob(1, 1) }]) => Miss, Keeps;
         environment_layers = Some(vec![blob(1, 1)]) => Miss, Keeps;

@@ -90,7 +90,7 @@ queries! {
     }
     /// A part of standard output or standard error.
     Logs {
-        stream: StreamName = "stdout or stderr",
+        stream: StreamName = "stdout, stderr, or combined for both in their order",
         offset: u64 = "first byte",
         follow: bool = "true: wait for the attempt to start, and follow it to its end; the header grey-attempt names it",
         after: u32 = "with follow: wait for an attempt after this one; 204 when none will come",

@@ -30,6 +30,7 @@ use grey_proof::Digest;
 use grey_replica::{ExpiryOptions, LinkOptions, MonitorOptions, ServerOptions};
 use grey_server::backup::ClusterSnapshots;
 use grey_server::catch_up::{Backfiller, catch_up, initial_sync};
+use grey_server::gather::Gatherer;
 use grey_server::intake::admission_options;
 use grey_server::leader::raise::raise_to_served;
 use grey_server::leader::transfer::hand_over;
@@ -431,7 +432,7 @@ fn node_plane(
         membership: node.live.membership.clone(),
         role: node.live.role.clone(),
         blobs: node.stored.blobs.clone(),
-        gatherer: node.stored.gatherer(),
+        gatherer: Gatherer::of(&node.stored),
         admission: Arc::new(admission),
         issuing,
         cosigner: Cosigner {

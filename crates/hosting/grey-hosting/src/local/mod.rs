@@ -1,5 +1,6 @@
 //! A cluster of one process: server and worker on one data directory, reached over a unix socket in it.
 
+mod abandoned;
 mod loopback;
 mod own_server;
 mod rollback_copy;
@@ -322,6 +323,7 @@ async fn start(
         }),
     };
     let (node, metrics) = start_node(threads, node_options, options.given_retention.clone()).await?;
+    abandoned::cancel(&node, &options.data_dir).await;
     let worker_options = WorkerOptions {
         data_dir,
         name: host_name(),

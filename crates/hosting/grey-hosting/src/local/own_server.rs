@@ -28,7 +28,7 @@ impl OwnServer {
     pub(super) fn new(node: &Node, worker: Digest) -> OwnServer {
         OwnServer {
             control: node.live.control.sender.clone(),
-            gatherer: node.stored.gatherer(),
+            gatherer: Gatherer::of(&node.stored),
             vault: node.vault(),
             worker,
         }

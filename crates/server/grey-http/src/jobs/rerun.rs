@@ -1,11 +1,12 @@
 //! Runs tasks of a job again: the failed ones, all, or some.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use axum::extract::{Extension, Path, Query, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
+use grey_api::reruns::RERUN_LABEL;
 use grey_api::{ErrorCode, JobStatus, Problem};
 use grey_core::{
     ArrayPart, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, JobSettings, Submit, TaskId,
@@ -54,11 +55,17 @@ pub(crate) async fn rerun(
     let key = key(&headers, &job.tenant, &job.name, body.trim_end().as_bytes())?;
     let submit = async |again: Result<Again, Refusal>| {
         let (info, groups, flow) = again?;
+        let mut labels = BTreeMap::from_iter(inherited_labels(&info.labels));
+        if let Some(partial) = groups.first().and_then(|group| group.spec.options.partial_rerun)
+            && labels.len() < limits::LABELS
+        {
+            labels.insert(RERUN_LABEL.to_owned(), partial.of.to_string());
+        }
         let mut submission = Submit {
             tenant: info.tenant,
             submitter: submitter.name.clone(),
             name: job.name.clone(),
-            labels: inherited_labels(&info.labels).collect(),
+            labels: labels.into_iter().collect(),
             key: key.clone(),
             groups,
             flow,

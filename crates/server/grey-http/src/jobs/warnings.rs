@@ -22,7 +22,8 @@ pub(crate) async fn show(State(node): State<Arc<Node>>, Path(id): Path<String>) 
 }
 
 fn add(found: &mut JobWarnings, task: TaskId, _: &TaskSpec, attempt: &Attempt) {
-    let has_loss = |result: &&AttemptResult| result_notes(result).iter().any(|note| note.kind.is_loss());
+    let has_loss =
+        |result: &&AttemptResult| result_notes(result).iter().any(|note| note.kind.is_incomplete());
     let Some(result) = attempt.result().filter(has_loss) else { return };
     found.tasks += 1;
     if found.messages.len() < MAX_MESSAGES && found.messages.values().all(|known| *known != result.message) {

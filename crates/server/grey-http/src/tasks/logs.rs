@@ -22,7 +22,7 @@ use grey_server::remote_logs::RemoteLogs;
 use grey_server::retention::Class;
 use grey_server::views;
 
-use super::{epoch, serve};
+use super::{combined, epoch, serve};
 use crate::open_stream::Session;
 use crate::query::Parameters;
 use crate::reply::{Refusal, typed, value};
@@ -59,9 +59,17 @@ pub(crate) async fn logs(
     let stream = match query.get("stream").map_or("stdout", String::as_str) {
         "stdout" => OutputStream::Stdout,
         "stderr" => OutputStream::Stderr,
+        "combined" if views::facts(&node.stored, id).await?.spec.takes_command_results() => {
+            OutputStream::Combined
+        }
+        "combined" => {
+            let detail =
+                format!("the order of the streams of task {id} is not recorded; use stdout or stderr");
+            return Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field("stream")));
+        }
         other => {
             let shown: String = other.chars().take(64).collect();
-            let detail = format!("`{shown}` is not a stream; use stdout or stderr");
+            let detail = format!("`{shown}` is not a stream; use stdout, stderr or combined");
             return Err(Refusal(Problem::new(ErrorCode::InvalidRequest, detail).field("stream")));
         }
     };
@@ -225,6 +233,12 @@ async fn kept(
     let content = match stream {
         OutputStream::Stdout => &run.finished.result.stdout,
         OutputStream::Stderr => &run.finished.result.stderr,
+        OutputStream::Combined => {
+            return Ok(of(
+                attempt.found.epoch,
+                combined::serve(node, &facts, &run.finished.result, offset).await?,
+            ));
+        }
     };
     Ok(of(attempt.found.epoch, serve(node, &facts, Class::Logs, content, offset).await?))
 }

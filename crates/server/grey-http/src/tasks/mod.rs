@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod changes;
+mod combined;
 pub(crate) mod ended;
 mod entering;
 pub(crate) mod exec;

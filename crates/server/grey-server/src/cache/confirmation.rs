@@ -27,11 +27,15 @@ pub(super) fn reads_to_confirm<'a>(
 ) -> Result<Option<&'a Reads>, String> {
     let has_same_times =
         TimeOrder::allows_hit(spec.options.time_order.as_deref(), result.added.time_order.as_deref());
-    if !has_same_times && spec.options.read_check != Some(ReadCheck::Off) {
+    if !has_same_times {
         return Err(
             "its inputs have other modification times, whose order counts for `make`, Snakemake and ninja"
                 .to_owned(),
         );
+    }
+    let absent = spec.options.absent_files.as_deref().unwrap_or_default();
+    if let Some(path) = result.added.missing_inputs.iter().flatten().find(|path| absent.contains(path)) {
+        return Err(format!("that run has looked for `{path}`, which your project has now"));
     }
     // `always` takes a result whatever it has read, but a higher output limit must bring the files that it has dropped.
     let lacks_files = result.added.notes.iter().flatten().any(|note| note.kind == NoteKind::FilesLeftOut);

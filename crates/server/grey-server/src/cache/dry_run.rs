@@ -325,7 +325,9 @@ impl Walk<'_> {
             );
             let wanted =
                 shared.iter().cloned().map(Some).chain(own).collect::<Option<Vec<_>>>().filter(|_| !is_gap);
-            match wanted.map(|wanted| inputs.with(index, item.flatten(), wanted, &mut self.results)) {
+            match wanted.map(|wanted| {
+                inputs.with(&self.node.stored, (index, item.flatten()), wanted, &mut self.results)
+            }) {
                 // Behind an unknown number of items, only a key without the index is known.
                 Some(Ok(own)) if !has_gap || spec.work().no_index => {
                     entries += 1 + own.gathered.files.len();

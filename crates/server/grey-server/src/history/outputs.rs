@@ -2,6 +2,7 @@
 //! this walk, because the manifest that a worker signs must equal the one that the others compute.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use grey_api::Problem;
 use grey_core::{Content, IN_PLACE, OutputFile, OutputsOf, TaskId};
@@ -35,13 +36,22 @@ pub(crate) enum OutputsError {
     FileAndDirectory { path: String, task: TaskId },
 }
 
+impl OutputsError {
+    fn is_clash(&self) -> bool {
+        matches!(self, OutputsError::SamePath { .. } | OutputsError::FileAndDirectory { .. })
+    }
+}
+
+/// Finds the name of a directory for each task of an input.
+pub(crate) type Directories<'a> = &'a dyn Fn(&OutputsOf) -> Result<Vec<String>, Problem>;
+
 /// An output file as a task gets it.
-pub(crate) struct Placed<'a, 'b> {
-    /// The directory that the task has named for the outputs of the file's task.
-    pub(crate) place: &'a str,
+pub(crate) struct Placed<'a> {
+    /// The directory for the outputs of the file's task.
+    pub(crate) place: &'a Arc<str>,
     /// The path in the working directory, as a manifest has it.
     pub(crate) path: String,
-    pub(crate) file: &'b OutputFile,
+    pub(crate) file: &'a OutputFile,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,16 +79,68 @@ impl<'t> OutputWalk<'t> {
         OutputWalk { taken, skips_failures, placed: BTreeMap::new(), files: 0, small_bytes: 0 }
     }
 
-    /// Passes the files of one input to `each`, and returns its tasks that have succeeded. An input without a path only
+    /// Passes on the files of a task's inputs, and returns them with the tasks that have succeeded. Tasks whose files
+    /// have the same names get a directory each, as in fetched results.
+    pub(crate) fn visit_all<'a, T>(
+        mut self,
+        results: &mut Results,
+        inputs: impl Iterator<Item = &'a OutputsOf> + Clone,
+        directories: Directories<'_>,
+        convert: impl Fn(Placed<'_>) -> T,
+    ) -> Result<(Vec<T>, Vec<Source>), OutputsError> {
+        let mut apart = BTreeMap::<usize, Vec<String>>::new();
+        'again: loop {
+            let (mut files, mut sources) = (Vec::new(), Vec::new());
+            let mut add = |placed: Placed<'_>| files.push(convert(placed));
+            for (number, input) in inputs.clone().enumerate() {
+                let tasks = || input.tasks.iter().flat_map(|range| range.tasks());
+                if let Some(names) = apart.get(&number) {
+                    for (task, name) in tasks().zip(names) {
+                        let source =
+                            self.visit(results, &format!("{}/{name}", input.path), [task], &mut add)?;
+                        sources.extend(Some(source).filter(|source| !source.tasks.is_empty()));
+                    }
+                    continue;
+                }
+                match self.visit(results, &input.path, tasks(), &mut add) {
+                    Ok(source) => sources.push(source),
+                    Err(error) if error.is_clash() && input.path != IN_PLACE => {
+                        // A clash with another input has no such remedy.
+                        let none = BTreeSet::new();
+                        let alone = OutputWalk::new(&none, self.skips_failures).visit(
+                            results,
+                            &input.path,
+                            tasks(),
+                            &mut |_| {},
+                        );
+                        if !alone.is_err_and(|error| error.is_clash()) {
+                            return Err(error);
+                        }
+                        let names = directories(input)
+                            .map_err(|problem| OutputsError::Unreadable(Box::new(problem)))?;
+                        apart.insert(number, names);
+                        self = OutputWalk::new(self.taken, self.skips_failures);
+                        continue 'again;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            return Ok((files, sources));
+        }
+    }
+
+    /// Passes the files of some tasks to `each`, and returns those that have succeeded. An input without a place only
     /// provides items, and has no files.
-    pub(crate) fn visit<'a>(
+    fn visit(
         &mut self,
         results: &mut Results,
-        input: &'a OutputsOf,
-        each: &mut dyn FnMut(Placed<'a, '_>),
+        place: &str,
+        wanted: impl IntoIterator<Item = TaskId>,
+        each: &mut dyn FnMut(Placed<'_>),
     ) -> Result<Source, OutputsError> {
-        let (place, mut tasks) = (input.path.as_str(), Vec::<(u64, u32)>::new());
-        for task in input.tasks.iter().flat_map(|range| range.tasks()) {
+        let place = &Arc::<str>::from(place);
+        let mut tasks = Vec::<(u64, u32)>::new();
+        for task in wanted {
             let success =
                 results.success(task).map_err(|problem| OutputsError::Unreadable(Box::new(problem)))?;
             let result = match success.as_ref().and_then(Attempt::result) {
@@ -98,7 +160,7 @@ impl<'t> OutputWalk<'t> {
                 _ => tasks.push((task.0, 1)),
             }
         }
-        Ok(Source { path: input.path.clone(), tasks })
+        Ok(Source { path: place.to_string(), tasks })
     }
 
     /// Reserves the path of a file. `None` for an empty directory that the walk has already met.

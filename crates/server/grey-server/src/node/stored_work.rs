@@ -10,7 +10,6 @@ use super::live_state::LiveState;
 use crate::audit::AuditRecords;
 use crate::auth::blob_access::BlobAccess;
 use crate::auth::shown_outputs::ShownOutputs;
-use crate::gather::Gatherer;
 use crate::history::records::Records;
 use crate::retention::RetentionState;
 use crate::samples::RunningSeries;
@@ -31,16 +30,6 @@ pub struct StoredWork {
 }
 
 impl StoredWork {
-    /// Finds the outputs of ended tasks for the attempts of a worker.
-    pub fn gatherer(&self) -> Gatherer {
-        Gatherer {
-            records: self.records.clone(),
-            kept: self.live.control.kept.clone(),
-            gap: self.live.control.gap.clone(),
-            blobs: self.blobs.local.clone(),
-        }
-    }
-
     /// Whether the disk has room for new work.
     pub fn must_have_room(&self) -> Result<(), Problem> {
         self.disk.refusal().map_or(Ok(()), Err)

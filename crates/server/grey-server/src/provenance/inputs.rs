@@ -79,21 +79,21 @@ impl GroupInputs {
         let index = self.spec.index_of(self.first, task);
         let item = self.item(stored, index)?.map(|item| item.for_task(&self.spec).manifest_entry());
         let wanted = self.stage.as_ref().map(|stage| stage.sources_of(&self.spec, task)).unwrap_or_default();
-        self.with(index, item, wanted, results)
+        self.with(stored, (index, item), wanted, results)
     }
 
     /// The inputs of a task that has this place in the array, and gets the files of the `wanted` tasks.
     pub(crate) fn with(
         &mut self,
-        index: u32,
-        item: Option<Item>,
+        stored: &StoredWork,
+        (index, item): (u32, Option<Item>),
         wanted: Vec<OutputsOf>,
         results: &mut Results,
     ) -> Result<TaskInputs, Problem> {
         let gathered = match self.last.as_ref().filter(|(last, _)| *last == wanted) {
             Some((_, gathered)) => gathered.clone(),
             None => {
-                let gathered = self.gather(&wanted, results)?;
+                let gathered = self.gather(stored, &wanted, results)?;
                 self.last.insert((wanted, gathered)).1.clone()
             }
         };
@@ -126,29 +126,33 @@ impl GroupInputs {
         list.as_ref().map_err(Clone::clone)?.item(index).map(Some).map_err(gone)
     }
 
-    fn gather(&self, wanted: &[OutputsOf], results: &mut Results) -> Result<Gathered, Problem> {
-        let (mut sources, mut files) = (Vec::new(), Vec::<(&str, ResultFile)>::new());
+    fn gather(
+        &self,
+        stored: &StoredWork,
+        wanted: &[OutputsOf],
+        results: &mut Results,
+    ) -> Result<Gathered, Problem> {
         let of_items = self.stage.iter().flat_map(|stage| stage.inputs_as(&self.spec, InputRole::Items));
-        let mut walk = OutputWalk::new(&self.taken, self.spec.skips_failures());
-        for input in wanted.iter().chain(of_items) {
-            let source = walk.visit(results, input, &mut |Placed { place, file, .. }| {
-                let (size_bytes, digest) = (file.content.size_bytes(), file.content.digest());
-                files.push((
-                    place,
-                    ResultFile { path: file.path.clone(), executable: file.executable, size_bytes, digest },
-                ));
-            });
-            sources.push(source.map_err(|error| match error {
+        let inputs = Vec::from_iter(wanted.iter().chain(of_items));
+        let walk = OutputWalk::new(&self.taken, self.spec.skips_failures());
+        let listed = |Placed { place, file, .. }: Placed<'_>| {
+            let (size_bytes, digest) = (file.content.size_bytes(), file.content.digest());
+            (
+                place.clone(),
+                ResultFile { path: file.path.clone(), executable: file.executable, size_bytes, digest },
+            )
+        };
+        let directories = |input: &_| views::task_item::directories_of(stored, input);
+        let (files, sources) = walk.visit_all(results, inputs.into_iter(), &directories, listed).map_err(
+            |error| match error {
                 OutputsError::Unreadable(problem) => *problem,
                 OutputsError::NoResult(task) => {
                     gone(format!("the result of {task}, from which it got files, is no longer kept"))
                 }
                 error => gone(error),
-            })?);
-        }
-        // Its paths are as large as those that follow.
-        drop(walk);
-        let files = gathered_inputs(files.iter().map(|(path, file)| (*path, file))).map_err(gone)?;
+            },
+        )?;
+        let files = gathered_inputs(files.iter().map(|(path, file)| (&**path, file))).map_err(gone)?;
         Ok(Gathered { sources: Arc::new(sources), digest: inputs_digest(&files), files: Arc::new(files) })
     }
 }

@@ -5,6 +5,7 @@ pub mod checks;
 pub mod claims;
 pub mod flow;
 mod local_worker;
+mod output_rules;
 pub mod outputs;
 pub mod ownership;
 mod placement;
@@ -100,6 +101,7 @@ pub async fn prepared(
     }
     let of_jobs = name_tasks_of_earlier_jobs(node, submitter.id, &mut groups).await?;
     placement::complete(&node.live, submitter, &mut groups).await?;
+    output_rules::raise_limits(&node.live, submitter, &mut groups).await?;
     let positions = grey_request::positions(&groups);
     let settings = TenantSettings {
         tenant: &submitter.tenant,
@@ -113,7 +115,7 @@ pub async fn prepared(
     submission.submitter = submitter.name.clone();
     run_as::stamp(submitter, &mut submission);
     if submitter.feature_level >= COMMAND_LEVEL {
-        ask_for_private_outputs(&mut submission);
+        output_rules::add_options(&mut submission);
     }
     check_source_tasks(&node.stored, submitter.scope, &submission, &of_jobs).await?;
     for (number, group) in submission.groups.iter().enumerate() {
@@ -125,16 +127,6 @@ pub async fn prepared(
         }
     }
     Ok((submission, positions))
-}
-
-/// Lets the results of all tasks name their private outputs, whichever client has submitted them.
-fn ask_for_private_outputs(submission: &mut Submit) {
-    for group in &mut submission.groups {
-        // Writing to shared options would copy them.
-        if group.spec.options.large_outputs.is_some() && group.spec.options.private_inputs.is_none() {
-            group.spec.options.private_inputs = Some(std::sync::Arc::default());
-        }
-    }
 }
 
 /// Checks a submission and proposes it. `positions` has the position of each group's first task in the

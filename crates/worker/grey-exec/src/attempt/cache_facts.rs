@@ -1,14 +1,14 @@
 //! The part of a result that only cached tasks have.
 
-use std::ffi::OsStr;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 
+use grey_core::limits::PATH_LIST_BYTES;
 use grey_core::{Architecture, Outcome, ReadCheck, Reads, ResultFields, TimeOrder};
 
 use super::{Running, bounded, separation};
-use crate::directory::{KILLED_STRAGGLERS, WORK};
+use crate::directory::WORK;
 use crate::output::file::shown;
+use crate::output::places::has_project;
 use crate::reads::input_use::InputUse;
 use crate::reads::sight::Sight;
 use crate::user::Identity;
@@ -62,24 +62,31 @@ impl Running<'_> {
         Some(order)
     }
 
-    /// Fails an attempt that has looked for a file which its submitter has. In a shell, it would have found that file.
-    pub(super) fn with_absent_file(&self, outcome: Outcome, message: String) -> (Outcome, String) {
-        let Outcome::Exited(status) = outcome else { return (outcome, message) };
-        if self.execution.spec.options.absent_files.is_none() {
-            return (outcome, message);
+    /// The paths in its working directory that a task without a project has looked for in vain.
+    fn missing_inputs(&self) -> Vec<String> {
+        let spec = &self.execution.spec;
+        if !spec.is_watched() || has_project(spec) || !spec.takes_command_results() {
+            return Vec::new();
         }
         let work = self.directory.path.join(WORK);
         let missed = InputUse::of(self.directory).unwrap_or_default().missed;
+        let mut paths = Vec::from_iter(missed.into_iter().filter_map(|path| String::from_utf8(path).ok()));
         // Programs look for their own outputs before they write them.
-        let Some(path) =
-            missed.iter().find(|path| work.join(OsStr::from_bytes(path)).symlink_metadata().is_err())
-        else {
+        paths.retain(|path| work.join(path).symlink_metadata().is_err());
+        paths
+    }
+
+    /// Fails an attempt that has looked for a file which its submitter has. In a shell, it would have found that file.
+    pub(super) fn with_absent_file(&self, outcome: Outcome, message: String) -> (Outcome, String) {
+        let Outcome::Exited(status) = outcome else { return (outcome, message) };
+        let Some(absent) = &self.execution.spec.options.absent_files else { return (outcome, message) };
+        let Some(path) = self.missing_inputs().into_iter().find(|path| absent.contains(path)) else {
             return (outcome, message);
         };
         let cause = format!(
             "the task has looked for `{}`, which your project has, but it got only its inputs; send that with --in or \
              `inputs`, or the whole project with --project or `project`",
-            shown(path)
+            shown(path.as_bytes())
         );
         match status {
             0 => (Outcome::InputRefused, format!("{cause}; --no-defaults runs it without")),
@@ -100,15 +107,18 @@ impl Running<'_> {
                 Some(Reads { not_cached: Some("it has dropped output files".to_owned()), ..Reads::NONE })
             }
             Some(ReadCheck::Off) => None,
-            Some(_) if self.directory.has(KILLED_STRAGGLERS) => {
-                let reason = "its background processes were killed, so its result may be incomplete";
-                Some(Reads { not_cached: Some(reason.to_owned()), ..self.reads() })
-            }
             Some(_) => Some(self.reads()),
         };
         let fit =
             |reads: Reads| Box::new(Reads { not_cached: reads.not_cached.as_deref().map(bounded), ..reads });
+        let mut missing_inputs = self.missing_inputs();
+        let mut size_bytes = 0;
+        missing_inputs.retain(|path| {
+            size_bytes += path.len() + 1;
+            size_bytes <= PATH_LIST_BYTES
+        });
         ResultFields {
+            missing_inputs: (!missing_inputs.is_empty()).then(|| missing_inputs.into()),
             architecture: Some(Architecture::named(std::env::consts::ARCH)),
             reads: reads.map(fit),
             time_order: self.time_order(),

@@ -4,22 +4,16 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 
 use grey_agent::{Execution, SharedDirectory};
-use grey_core::{TaskSpec, UnixUser};
+use grey_core::UnixUser;
 use rustix::fs::{AtFlags, Gid, Mode, Uid};
 
 use crate::directory::{AttemptDirectory, HOME};
-use crate::output::places::has_project;
 use crate::protocol::plan::Plan;
 
 const CACHE_VARIABLE: &[u8] = b"XDG_CACHE_HOME=";
 /// The variables that tell Hugging Face's libraries where their login is. By default it is in the cache.
 const HUB_HOME_VARIABLE: &[u8] = b"HF_HOME=";
 const HUB_TOKEN_VARIABLE: &[u8] = b"HF_TOKEN_PATH=";
-
-/// Whether a task has a home beside its working directory, so that the caches and settings of programs are no outputs.
-pub(super) fn has_own_home(spec: &TaskSpec) -> bool {
-    has_project(spec) || spec.options.download_cache.is_some()
-}
 
 pub(super) fn create(directory: &AttemptDirectory, user: Option<UnixUser>) -> io::Result<()> {
     create_directory(directory, HOME, user)

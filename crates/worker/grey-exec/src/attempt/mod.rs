@@ -42,7 +42,9 @@ use crate::inputs::{Inputs, NotPlaced, Placement};
 use crate::noop::wall_clock_ms;
 use crate::os::clock::{in_ns, monotonic_ns, timespec};
 use crate::os::fence::Fence;
-use crate::output::capture::{Brought, Capture, Taken};
+use crate::output::capture::{Capture, Taken};
+use crate::output::combined::Combined;
+use crate::output::places::has_own_home;
 use crate::output::state::left_behind;
 use crate::output::watch::OutputWatch;
 use crate::protocol::message::{Clock, End, Halted, ToShim};
@@ -160,7 +162,7 @@ pub(crate) fn run(
     ground: &Ground<'_>,
     execution: &Execution,
     pending_control: &PendingControl,
-    brought: &[Arc<Brought>; 2],
+    brought: &Combined,
     started: &dyn Fn(),
 ) -> Ran {
     start_and_run(ground, execution, pending_control, brought, started).unwrap_or_else(|why| match why {
@@ -178,7 +180,7 @@ fn start_and_run(
     ground: &Ground<'_>,
     execution: &Execution,
     pending_control: &PendingControl,
-    brought: &[Arc<Brought>; 2],
+    brought: &Combined,
     started: &dyn Fn(),
 ) -> Result<Ran, NotStarted> {
     let account = user::account(ground, execution)?;
@@ -213,7 +215,7 @@ fn start_and_run(
         shown.as_ref(),
         &mut plan,
     )?;
-    if home::has_own_home(&execution.spec) {
+    if has_own_home(&execution.spec) {
         home::create(&directory, plan.user()).map_err(no_home)?;
         shown
             .iter()
@@ -246,11 +248,12 @@ fn start_and_run(
         NotAsked::Stopped(reason) => NotStarted::Stopped(reason),
         NotAsked::Failed(error) => NotStarted::failed("the shim cannot be started", error),
     })?;
-    let [out, err] = brought.clone();
-    let captures = [Capture::new(STDOUT, out), Capture::new(STDERR, err)];
+    let captures =
+        [Capture::new(STDOUT, brought.stdout.clone()), Capture::new(STDERR, brought.stderr.clone())];
     let ran = (started_ns, started_at_ms);
     let pipes = pipes.map(Some);
-    let watched = Watched { level, mailbox, captures, pipes, capped, confined, cache, may_begin_again: true };
+    let watched =
+        Watched { level, mailbox, brought, captures, pipes, capped, confined, cache, may_begin_again: true };
     Ok(Running::new(ground, execution, pending_control, &directory, watched).run(ran, started))
 }
 
@@ -267,6 +270,9 @@ fn first_plan(
     let options = &execution.spec.options;
     plan.is_watched = execution.spec.is_watched() && ground.shim_client.takes_watches();
     plan.has_channel = options.channel.is_some();
+    if ground.shim_client.takes_new_plans() {
+        plan.supervision = Some(prepare::supervision(&execution.spec));
+    }
     if plan.is_watched && ground.shim_client.takes_new_plans() {
         plan.absent_files.extend(options.absent_files.as_deref().unwrap_or_default().iter().map(Into::into));
     }
@@ -310,12 +316,13 @@ pub(crate) fn resume(
     execution: &Execution,
     found: Found,
     pending_control: &PendingControl,
-    brought: &[Arc<Brought>; 2],
+    brought: &Combined,
     started: &dyn Fn(),
 ) -> Ran {
     let resumed = ground.work.reopen(found.attempt).and_then(|directory| {
-        let [out, err] = brought.clone();
-        let captures = [Capture::resume(STDOUT, out, &directory)?, Capture::resume(STDERR, err, &directory)?];
+        let stdout = Capture::resume(STDOUT, brought.stdout.clone(), &directory)?;
+        let captures = [stdout, Capture::resume(STDERR, brought.stderr.clone(), &directory)?];
+        brought.resume(&directory);
         Ok((directory, captures))
     });
     let (directory, captures) = match resumed {
@@ -342,7 +349,7 @@ pub(crate) fn resume(
     let mailbox = found.mailbox;
     let cache = ground.download_caches.hold(execution);
     let watched =
-        Watched { level, mailbox, captures, pipes, capped, confined, cache, may_begin_again: false };
+        Watched { level, mailbox, brought, captures, pipes, capped, confined, cache, may_begin_again: false };
     Running::new(ground, execution, pending_control, &directory, watched).run(ran, started)
 }
 
@@ -377,6 +384,7 @@ struct Watched<'a> {
     confined: Option<Confined<'a>>,
     cache: Option<HeldCache>,
     mailbox: Arc<Mailbox>,
+    brought: &'a Combined,
     captures: [Capture; 2],
     pipes: [Option<OwnedFd>; 2],
     may_begin_again: bool,
@@ -393,6 +401,7 @@ struct Running<'a> {
     /// Kept until the last process is gone.
     confined: Option<Confined<'a>>,
     cache: Option<HeldCache>,
+    brought: &'a Combined,
     streams: [Stream; 2],
     may_begin_again: bool,
     is_started: bool,
@@ -410,6 +419,8 @@ struct Running<'a> {
     private_outputs: Option<Box<[String]>>,
     /// Whether it has dropped files that a task without `best_effort_outputs` would have failed for.
     has_dropped_outputs: bool,
+    /// The place where its directory stays after its release, because its result lacks files.
+    held_at: Option<std::path::PathBuf>,
 }
 
 impl<'a> Running<'a> {
@@ -420,7 +431,8 @@ impl<'a> Running<'a> {
         directory: &'a AttemptDirectory,
         watched: Watched<'a>,
     ) -> Running<'a> {
-        let Watched { level, capped, confined, cache, mailbox, captures, pipes, may_begin_again } = watched;
+        let Watched { level, capped, confined, cache, mailbox, brought, captures, pipes, may_begin_again } =
+            watched;
         let ([out, err], [stdout, stderr]) = (captures, pipes);
         let streams = [Stream { pipe: stdout, capture: out }, Stream { pipe: stderr, capture: err }];
         let (is_started, is_over, lacks_room, trouble) = (false, false, false, None);
@@ -434,6 +446,7 @@ impl<'a> Running<'a> {
             capped,
             confined,
             cache,
+            brought,
             streams,
             may_begin_again,
             is_started,
@@ -446,6 +459,7 @@ impl<'a> Running<'a> {
             changes: None,
             private_outputs: None,
             has_dropped_outputs: false,
+            held_at: None,
         }
     }
 
@@ -509,8 +523,8 @@ impl<'a> Running<'a> {
         }
         if let Outcome::Exited(status) = outcome.0 {
             (files, outcome) = self.collect(status);
-            if status == 0 {
-                outcome.1 = self.with_killed_stragglers(outcome.1);
+            if outcome.0.is_success() {
+                outcome = self.killed_writer().unwrap_or(outcome);
             }
         } else if self.keeps_files(outcome.0, end.halted) {
             files = self.collect_rest(&mut outcome.1);
@@ -624,6 +638,15 @@ impl<'a> Running<'a> {
         let Some(pipe) = &stream.pipe else { return false };
         let taken = if most == 0 || self.trouble.is_some() {
             crate::output::capture::look(pipe)
+        } else if number == 0 && self.brought.needs_mark() {
+            // Most tasks write nothing after their errors, and need no list.
+            crate::output::capture::look(pipe).and_then(|seen| {
+                if seen != Taken::Bytes(0) {
+                    return Ok(seen);
+                }
+                self.brought.mark(self.directory);
+                stream.capture.take(pipe, most, self.directory)
+            })
         } else {
             stream.capture.take(pipe, most, self.directory)
         };
@@ -724,6 +747,7 @@ impl<'a> Running<'a> {
             Some(note) => format!("{message}; {note}"),
             None => message,
         };
+        let message = self.with_held_files(message);
         let [stdout, stderr] = self.streams.map(|stream| stream.capture.finish(self.directory));
         let executed = |stdout, stderr, files, outcome, message: &str| Executed {
             attempt: self.execution.attempt,
@@ -743,6 +767,9 @@ impl<'a> Running<'a> {
                 executed.added.add_notes(self.notes);
                 executed.added.private_outputs = self.private_outputs;
                 executed.added.changes = self.changes.map(|list| Box::new(Content::Inline(list)));
+                let order =
+                    self.brought.encoded_order().filter(|_| self.execution.spec.takes_command_results());
+                executed.added.stream_order = order.map(|list| Box::new(Content::Inline(list)));
                 executed
             }
             (Err(error), _) | (_, Err(error)) => {

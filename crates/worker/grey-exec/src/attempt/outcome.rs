@@ -9,13 +9,20 @@ use grey_core::{NoteKind, Outcome, RunAs, SandboxLevel, amount, limits};
 use rustix::io::Errno;
 use rustix::process::Signal;
 
+use std::fs::File;
+use std::io::Read;
+
+use rustix::fs::OFlags;
+
 use super::start_fault::{self, is_fault_of_task};
 use super::{Running, over_limit, stopped};
-use crate::directory::{KILLED_STRAGGLERS, REQUEUE, WORK};
+use crate::directory::{KILLED_WRITER, REQUEUE, WORK};
 use crate::environment;
 use crate::guard::enter_sandbox::NETWORK_REFUSED;
+use crate::output::file::{PATH_BYTES, shown};
 use crate::protocol::message::{End, Halted};
 use crate::protocol::plan::{NotStarted, Report, Stage};
+use crate::reading::open;
 use crate::sandbox::spec::shared_memory_bytes;
 
 impl Running<'_> {
@@ -103,16 +110,16 @@ impl Running<'_> {
         format!("{message}; {cause}")
     }
 
-    /// Says that processes were killed which a shell would have left running. The note comes first, because a long
-    /// message is cut.
-    pub(super) fn with_killed_stragglers(&mut self, message: String) -> String {
-        if !self.directory.has(KILLED_STRAGGLERS) {
-            return message;
-        }
-        let separator = if message.is_empty() { "" } else { "; " };
-        let text = "background processes were killed when the task exited, so their output may be incomplete \
-                    (`wait` for them, or stop them)";
-        format!("{}{separator}{message}", self.say([(NoteKind::ProcessesKilled, text.to_owned())]))
+    /// The outcome of an attempt whose guard has killed a process that was still writing an output.
+    pub(super) fn killed_writer(&mut self) -> Option<(Outcome, String)> {
+        let file = open(self.directory.descriptor(), KILLED_WRITER.as_bytes(), OFlags::empty()).ok()?;
+        let mut output = Vec::new();
+        File::from(file).take(PATH_BYTES as u64).read_to_end(&mut output).ok()?;
+        let what = if output.is_empty() { "its output".to_owned() } else { format!("`{}`", shown(&output)) };
+        let text = format!(
+            "a background process was killed while it was still writing {what}; `wait` for it, or stop it, before the task exits"
+        );
+        Some((Outcome::OutputRefused, self.say([(NoteKind::ProcessesKilled, text)])))
     }
 
     /// The outcome of an attempt that has asked for its requeue.

@@ -1,10 +1,13 @@
 //! The output files of an attempt that has ended, and their effect on its outcome.
 
 use grey_agent::CapturedFile;
+use grey_core::limits::MESSAGE_BYTES;
 use grey_core::{NoteKind, Outcome};
 
 use super::{Running, over_limit};
+use crate::directory::held::HELD_HOURS;
 use crate::output::collect::{Collected, Refusal, collect};
+use crate::output::places::keeps_all;
 
 fn lost(refusal: &Refusal) -> (NoteKind, String) {
     let why = match refusal {
@@ -22,11 +25,25 @@ fn losses(collected: &mut Collected) -> Vec<(NoteKind, String)> {
 
 impl Running<'_> {
     fn take_files(&mut self) -> Result<Collected, Refusal> {
-        let mut collected =
-            collect(self.directory, &self.execution.spec, self.left_bytes(), !self.may_begin_again)?;
+        let spec = &self.execution.spec;
+        let collected = collect(self.directory, spec, self.left_bytes(), !self.may_begin_again);
+        let is_whole = collected.as_ref().is_ok_and(|collected| collected.left_out.is_none());
+        if keeps_all(spec) && !is_whole {
+            self.held_at = Some(self.ground.work.hold(self.execution.attempt));
+        }
+        let mut collected = collected?;
         self.changes = collected.changes.take();
         self.private_outputs = collected.private.take();
         Ok(collected)
+    }
+
+    /// Adds the place where the files of an attempt stay, if its result lacks some.
+    pub(super) fn with_held_files(&self, message: String) -> String {
+        let Some(path) = &self.held_at else { return message };
+        let place = format!("; its worker holds its files for {HELD_HOURS} hours in {}", path.display());
+        // A long message is cut, and the place must not be.
+        let end = message.floor_char_boundary(MESSAGE_BYTES.saturating_sub(place.len()));
+        format!("{}{place}", message.get(..end).unwrap_or_default())
     }
 
     /// The output files of a program that was stopped. Its outcome stays, and `message` gets the reason if they are lost.
@@ -49,6 +66,10 @@ impl Running<'_> {
             }
             Ok(Collected { files, missing: Some(why), .. }) if status == 0 && is_strict => {
                 (files, (Outcome::OutputRefused, why))
+            }
+            Ok(mut collected) if status == 0 && self.held_at.is_some() => {
+                let message = self.say(collected.left_out.take());
+                (collected.files, (Outcome::OutputRefused, message))
             }
             Ok(mut collected) => {
                 self.has_dropped_outputs =

@@ -9,11 +9,14 @@ use grey_core::{Rendezvous, TaskSpec};
 use grey_files::PROJECT_MARK;
 
 use super::distributed;
-use super::home::has_own_home;
 use crate::directory::{AttemptDirectory, HOME, OUT, REQUEUE, SECRETS, STATE, TEMPORARY, WORK};
 use crate::os::fence::Fence;
-use crate::protocol::plan::{Plan, PlannedSecret};
+use crate::output::places::{has_own_home, patterns};
+use crate::protocol::plan::{Plan, PlannedSecret, Supervision};
 use grey_machine::distribution::SEARCH_PATH;
+
+/// The time that background processes get to finish the outputs of a task.
+const WRITER_TIMEOUT_MS: u64 = 60_000;
 
 /// Variables that size the thread pools of joblib, Go and Rayon.
 const POOL_SIZES: [&str; 3] = ["LOKY_MAX_CPU_COUNT", "GOMAXPROCS", "RAYON_NUM_THREADS"];
@@ -44,6 +47,7 @@ pub(crate) fn plan(
             &directory.path,
             stable_path.as_deref().unwrap_or(&directory.path),
         ),
+        supervision: None,
         absent_files: Vec::new(),
         offered_input: spec.options.offered_input,
         stable_path,
@@ -61,6 +65,20 @@ pub(crate) fn plan(
         confinement: None,
         network: None,
     })
+}
+
+/// The things that a guard needs to know about the other processes of a task.
+pub(super) fn supervision(spec: &TaskSpec) -> Supervision {
+    let mut outputs = Vec::from_iter(patterns(spec).into_iter().map(str::to_owned));
+    for path in spec.options.output_paths.iter().flatten() {
+        outputs.push(if path == "." { "**".to_owned() } else { grey_io::pattern::escape(path) });
+    }
+    Supervision {
+        outputs,
+        writer_timeout_ms: spec.timeout_ms.min(WRITER_TIMEOUT_MS),
+        // Grey's own runner of batch scripts passes the warning on by Slurm's rules.
+        warns_only_main: spec.options.own_binary.is_some(),
+    }
 }
 
 /// The files with secrets.

@@ -1,6 +1,7 @@
 //! The directories of attempts: made, swept and removed without following a link.
 
 pub(crate) mod disk_use;
+pub(crate) mod held;
 pub(crate) mod owner;
 mod spare;
 pub(crate) mod stable;
@@ -56,10 +57,12 @@ pub(crate) const TAKEN_STATE: &str = "state";
 pub(crate) const STATE_PACKS: &str = "state-packs";
 /// File in an attempt's directory: it began with a state that lacks the output files of the attempts before it.
 pub(crate) const LACKS_OUTPUTS: &str = "lacks-outputs";
-/// File in an attempt's directory: its guard has killed processes that outlived the main one.
-pub(crate) const KILLED_STRAGGLERS: &str = "killed-stragglers";
+/// File in an attempt's directory: its guard has killed a process that was writing an output. It has the output's path.
+pub(crate) const KILLED_WRITER: &str = "killed-writer";
+/// File in an attempt's directory: the order of its standard output and standard error, if they have alternated.
+pub(crate) const STREAM_ORDER: &str = "stream-order";
 /// Everything that Grey leaves directly in an attempt's directory.
-const OWN_NAMES: &[&str] = &[
+pub(crate) const OWN_NAMES: &[&str] = &[
     STDOUT,
     STDERR,
     WORK,
@@ -73,7 +76,8 @@ const OWN_NAMES: &[&str] = &[
     TAKEN_STATE,
     STATE_PACKS,
     LACKS_OUTPUTS,
-    KILLED_STRAGGLERS,
+    KILLED_WRITER,
+    STREAM_ORDER,
 ];
 /// After the name of an attempt's directory: the directory with the other layers of its overlay.
 pub(crate) const LAYERS_SUFFIX: &str = ".layers";
@@ -106,6 +110,8 @@ pub(crate) struct WorkDirectory {
     /// name until it is closed. The removal of the next attempt tries them again.
     postponed: Mutex<BTreeSet<CString>>,
     spares: Spares,
+    /// The attempts whose directories stay after their release.
+    to_hold: Mutex<BTreeSet<AttemptId>>,
 }
 
 /// The name of an attempt's directory.
@@ -149,6 +155,7 @@ impl WorkDirectory {
             removals: AtomicU64::new(0),
             postponed: Mutex::default(),
             spares: Spares::default(),
+            to_hold: Mutex::default(),
         })
     }
 
@@ -274,8 +281,14 @@ impl WorkDirectory {
         // Few attempts have one.
         let _ = rustix::fs::unlinkat(&self.descriptor, name_of(attempt) + INPUT_SUFFIX, AtFlags::empty());
         if let Ok(directory) = rustix::fs::openat(&self.descriptor, &name, OPEN_DIRECTORY, Mode::empty()) {
-            for file in [STDOUT, STDERR, READS] {
+            for file in [STDOUT, STDERR, READS, STREAM_ORDER] {
                 let _ = rustix::fs::unlinkat(&directory, file, AtFlags::empty());
+            }
+            // Most homes stay empty. The task may have made a symlink of the directory above.
+            if let Some((above, home)) = HOME.split_once('/')
+                && let Ok(above) = rustix::fs::openat(&directory, above, OPEN_DIRECTORY, Mode::empty())
+            {
+                let _ = rustix::fs::unlinkat(&above, home, AtFlags::REMOVEDIR);
             }
             // If the check fails, the directory is removed.
             if let Some(owner) = owner

@@ -10,6 +10,7 @@ pub(crate) mod lease;
 mod own_files;
 mod passage;
 mod process_ids;
+mod processes;
 pub(crate) mod program;
 pub(crate) mod secret_files;
 mod separate;
@@ -17,6 +18,8 @@ pub(crate) mod stand_in;
 mod supervise;
 mod task_channel;
 mod terminal;
+mod warning;
+mod writers;
 
 use std::fs::File;
 use std::io::{self, Read, Write};

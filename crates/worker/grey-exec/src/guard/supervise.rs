@@ -1,8 +1,7 @@
 //! Supervises one program, as the init of its namespace or as the reaper of its orphans.
 
-use std::collections::{HashMap, HashSet};
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
@@ -13,9 +12,10 @@ use rustix::process::{Pid, Signal, WaitOptions};
 
 use super::exec::{self, Programs};
 use super::lease::{Due, LeaseWatch};
+use super::processes::{Signals, descendants, parents_by_process};
 use super::program::{self, StartError};
-use super::{Failure, Opened, TaskInput, send};
-use crate::directory::KILLED_STRAGGLERS;
+use super::{Failure, Opened, TaskInput, send, warning, writers};
+use crate::directory::KILLED_WRITER;
 use crate::os::clock::{in_ns, timespec};
 use crate::os::fence::Fence;
 use crate::os::system::{self, SingleThread};
@@ -26,7 +26,7 @@ use crate::protocol::plan::{
 use crate::reads::tracer::Tracer;
 use crate::sandbox::network::gateway::Started;
 
-/// The time that other processes get after the end of the main one. A filter such as `> >(gzip)` still has data then.
+/// The time that other processes get after the end of the main one, unless they are writing an output.
 const STRAGGLER_TIME: Duration = Duration::from_secs(1);
 /// The interval of checks for stragglers. The end of a grandchild sends this process no signal.
 const STRAGGLER_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
@@ -102,7 +102,7 @@ impl Watched<'_> {
                 match order {
                     (CONTROL_TERMINATE, _) => self.terminate(Signal::TERM),
                     (CONTROL_INTERRUPT, _) => self.terminate(Signal::INT),
-                    (order @ CONTROL_SIGNAL.., _) => self.signal(order - CONTROL_SIGNAL),
+                    (order @ CONTROL_SIGNAL.., _) => self.warn(order - CONTROL_SIGNAL),
                     (CONTROL_EXEC, descriptors) => self.programs.start(descriptors),
                     (CONTROL_SOCKETS, descriptors) => self.programs.send_sockets(&descriptors),
                     (CONTROL_CONNECTION, pipes) => self.connect(pipes),
@@ -180,7 +180,7 @@ impl Watched<'_> {
     /// A shell starts its background processes with `SIGINT` ignored, so Ctrl-C would wait for them until its time is over.
     fn terminate_those_deaf_to_interrupts(&self) -> io::Result<()> {
         for pid in parents_by_process()?.into_keys() {
-            if rustix::process::getpgid(Some(pid)) == Ok(self.main) && ignores_interrupts(pid) {
+            if rustix::process::getpgid(Some(pid)) == Ok(self.main) && Signals::of(pid).ignores(Signal::INT) {
                 // It may have exited meanwhile.
                 let _ = rustix::process::kill_process(pid, Signal::TERM);
             }
@@ -204,8 +204,20 @@ impl Watched<'_> {
         while self.has_stragglers()? {
             let has_grace = is_terminated && rustix::process::test_kill_process_group(self.main).is_ok();
             if !has_grace && began.elapsed() >= STRAGGLER_TIME {
-                self.mark_stragglers();
-                break;
+                let Some(output) = self.output_in_progress()? else { break };
+                let timeout_ms = self.plan.supervision.as_ref().map_or(0, |rules| rules.writer_timeout_ms);
+                // A task that has failed or was stopped has no complete result to wait for.
+                if is_terminated
+                    || self.status != Some(0)
+                    || began.elapsed() >= Duration::from_millis(timeout_ms)
+                {
+                    // The worker learns of it by a file, which passes shims of every version.
+                    if let Ok(mut file) = File::create_new(self.plan.behind_fence(KILLED_WRITER)) {
+                        // Without the path, the task still fails.
+                        let _ = file.write_all(&output);
+                    }
+                    break;
+                }
             }
             if !self.wait_after_end(signals, channel, Some(&STRAGGLER_INTERVAL))? {
                 return Ok(false);
@@ -214,14 +226,21 @@ impl Watched<'_> {
         Ok(true)
     }
 
-    /// Tells the worker by a file, which passes shims and workers of every version. The program of a user who has
-    /// entered the attempt is no work of the task.
-    fn mark_stragglers(&self) {
-        let is_entered = self.programs.sockets().next().is_some();
-        if !is_entered || rustix::process::test_kill_process_group(self.main).is_ok() {
-            // A missing note is no reason to lose the result.
-            let _ = File::create_new(self.plan.behind_fence(KILLED_STRAGGLERS));
+    /// The processes of the task with their parents, each after its parent.
+    fn processes(&self) -> io::Result<Vec<(Pid, Pid)>> {
+        let mut found = descendants(rustix::process::getpid(), &parents_by_process()?);
+        found.retain(|(pid, _)| self.gateway.as_ref().is_none_or(|gateway| gateway.pid != *pid));
+        Ok(found)
+    }
+
+    /// The path of an output that a process is still writing. It is empty for the task's streams.
+    fn output_in_progress(&self) -> io::Result<Option<Vec<u8>>> {
+        let mut pids = Vec::from_iter(self.processes()?.into_iter().map(|(pid, _)| pid));
+        // The program of a user who has entered the attempt is no work of the task.
+        if self.programs.sockets().next().is_some() {
+            pids.retain(|pid| rustix::process::getpgid(Some(*pid)) == Ok(self.main));
         }
+        Ok(writers::output_in_progress(self.plan, &pids))
     }
 
     fn has_stragglers(&mut self) -> io::Result<bool> {
@@ -327,10 +346,19 @@ impl Watched<'_> {
         }
     }
 
-    fn signal(&self, number: u8) {
-        if let Some(signal) = Signal::from_named_raw(number.into()).filter(|_| self.status.is_none()) {
-            // The process is not reaped, so the pid is still its own.
-            let _ = rustix::process::kill_process(self.main, signal);
+    /// Sends the warning before the timeout.
+    fn warn(&self, number: u8) {
+        let Some(signal) = Signal::from_named_raw(number.into()).filter(|_| self.status.is_none()) else {
+            return;
+        };
+        let targets = if self.plan.supervision.as_ref().is_none_or(|rules| rules.warns_only_main) {
+            vec![self.main]
+        } else {
+            warning::handlers(signal, &self.processes().unwrap_or_default())
+        };
+        for pid in targets {
+            // It may have exited meanwhile.
+            let _ = rustix::process::kill_process(pid, signal);
         }
     }
 
@@ -402,14 +430,6 @@ fn kills(order: u8) -> bool {
             .contains(&order)
 }
 
-fn ignores_interrupts(pid: Pid) -> bool {
-    let status =
-        std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).unwrap_or_default();
-    let mask =
-        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (Signal::INT.as_raw() - 1)) != 0)
-}
-
 #[derive(Default)]
 struct Spoken {
     child: bool,
@@ -422,76 +442,4 @@ enum NotRun {
     /// The shim has already received the report.
     Reported,
     Failed(Failure),
-}
-
-/// The parent of every process that `/proc` shows.
-fn parents_by_process() -> io::Result<HashMap<Pid, Pid>> {
-    let mut parents = HashMap::new();
-    for entry in std::fs::read_dir("/proc")? {
-        let name = entry?.file_name();
-        let pid = name.to_str().and_then(|name| name.parse().ok()).and_then(Pid::from_raw);
-        let Some(pid) = pid else { continue };
-        // The process may have ended since the listing.
-        let Ok(stat) = std::fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())) else { continue };
-        if let Some(parent) = parent_in_stat(&stat) {
-            parents.insert(pid, parent);
-        }
-    }
-    Ok(parents)
-}
-
-/// The fourth field of `/proc/<pid>/stat`. The second is the program's name, which may hold anything, brackets too.
-fn parent_in_stat(stat: &[u8]) -> Option<Pid> {
-    let after_name = stat.iter().rposition(|byte| *byte == b')')?.checked_add(1)?;
-    let fields = std::str::from_utf8(stat.get(after_name..)?).ok()?;
-    fields.split_ascii_whitespace().nth(1)?.parse().ok().and_then(Pid::from_raw)
-}
-
-/// Every process below `ancestor` with its parent.
-fn descendants(ancestor: Pid, parents: &HashMap<Pid, Pid>) -> Vec<(Pid, Pid)> {
-    let mut children: HashMap<Pid, Vec<Pid>> = HashMap::new();
-    for (pid, parent) in parents {
-        children.entry(*parent).or_default().push(*pid);
-    }
-    let mut found = Vec::new();
-    let mut seen = HashSet::from([ancestor]);
-    let mut waiting = vec![ancestor];
-    while let Some(parent) = waiting.pop() {
-        for pid in children.get(&parent).map_or(&[][..], Vec::as_slice) {
-            // The listing is not atomic, so a reused pid could close a circle.
-            if seen.insert(*pid) {
-                found.push((*pid, parent));
-                waiting.push(*pid);
-            }
-        }
-    }
-    found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn pid(number: i32) -> Pid {
-        Pid::from_raw(number).unwrap()
-    }
-
-    #[test]
-    fn parent_pid_is_parsed_after_name_with_brackets_and_spaces() {
-        assert_eq!(parent_in_stat(b"17 (a) S 99 (b)) S 4 17 17 0"), Some(pid(4)));
-        for wrong in [&b""[..], b"17 (a", b"17 (a)", b"17 (a) S", b"17 (a) S x"] {
-            assert_eq!(parent_in_stat(wrong), None);
-        }
-    }
-
-    #[test]
-    fn descendants_include_all_levels_and_cycles_terminate() {
-        let parents = HashMap::from(
-            [(2, 1), (3, 2), (4, 3), (5, 1), (6, 5), (7, 8), (8, 7)]
-                .map(|(child, parent)| (pid(child), pid(parent))),
-        );
-        assert_eq!(descendants(pid(2), &parents), vec![(pid(3), pid(2)), (pid(4), pid(3))]);
-        assert_eq!(descendants(pid(7), &parents), vec![(pid(8), pid(7))]);
-        assert!(descendants(pid(9), &parents).is_empty());
-    }
 }

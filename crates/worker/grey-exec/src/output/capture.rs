@@ -43,6 +43,14 @@ impl Brought {
         self.0.lock()
     }
 
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.state().size_bytes
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.state().ended
+    }
+
     /// Marks the end of the stream.
     pub(crate) fn end(&self) {
         self.state().ended = true;
@@ -263,7 +271,7 @@ fn carry_over(pipe: &OwnedFd, file: &File, end_bytes: u64, most: usize) -> io::R
 }
 
 /// Creates a new file. Removes what the task may have put under its name.
-fn create(directory: &AttemptDirectory, name: &str) -> io::Result<File> {
+pub(super) fn create(directory: &AttemptDirectory, name: &str) -> io::Result<File> {
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let open = || rustix::fs::openat(directory.descriptor(), name, flags, Mode::RUSR | Mode::WUSR);
     let opened = match open() {

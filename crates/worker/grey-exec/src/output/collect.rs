@@ -18,9 +18,9 @@ pub(crate) use super::file::Refusal;
 use super::file::{Base, shown, take};
 use super::links::{kept_target, needs_directory};
 use super::packing::Packer;
-use super::places::{Place, patterns, search};
+use super::places::{Place, keeps_all, patterns, search};
 use super::search::{EVERYTHING, Search, Wanted};
-use crate::directory::{AttemptDirectory, HOME, LACKS_OUTPUTS, OUT, PACKS, WORK, names_in};
+use crate::directory::{AttemptDirectory, LACKS_OUTPUTS, OUT, PACKS, WORK};
 use crate::inputs::baseline::{Baseline, removed_from_project};
 use crate::inputs::overlay::Layers;
 use crate::reading::open;
@@ -133,18 +133,114 @@ fn keep_at_most(chosen: &mut Vec<Chosen<'_>>, max_files: usize) -> Option<String
     ))
 }
 
+/// The reasons why entries are missing in a result, each with the positions of its patterns.
+type Reasons = Vec<(String, Vec<usize>)>;
+
+/// The fate of the matches of an attempt.
+#[derive(Default)]
+struct Taken {
+    files: Vec<CapturedFile>,
+    /// The positions of the patterns that have an entry.
+    found: BTreeSet<usize>,
+    too_large: Reasons,
+    refused: Reasons,
+    /// The symlinks that stay behind. They have no data of their own.
+    links: Vec<String>,
+}
+
+/// Reads the chosen entries, at most `left_bytes` together.
+fn take_all(
+    directory: &AttemptDirectory,
+    spec: &TaskSpec,
+    (places, chosen): (&[Place<'_>], &[Chosen<'_>]),
+    mut left_bytes: u64,
+    is_resumed: bool,
+) -> Result<Taken, Refusal> {
+    let layers = Layers::of(&directory.path);
+    let mut links =
+        chosen.iter().filter_map(|one| one.source).filter(|(_, one)| one.kind == FileType::Symlink);
+    let keeps_links = links.any(|(at, link)| {
+        places.get(at).is_some_and(|place| needs_directory(directory, spec, place, &link.path))
+    });
+    let mut packer =
+        (chosen.len() > OUTPUT_FILES || keeps_links).then(|| Packer::new(directory, PACKS)).transpose()?;
+    let mut taken = Taken::default();
+    for place in places {
+        taken
+            .refused
+            .extend(place.search.left_out.iter().map(|(why, own)| (why.clone(), place.of_task(own))));
+        taken.found.extend(
+            place.numbers.iter().zip(&place.search.found).filter(|(_, is)| **is).map(|(number, _)| *number),
+        );
+    }
+    for Chosen { path, source } in chosen {
+        let Some((place, wanted)) = source.and_then(|(at, wanted)| Some((places.get(at)?, wanted))) else {
+            match &mut packer {
+                Some(packer) => packer.directory(path)?,
+                None => taken.files.push(directory_mark(path)),
+            }
+            continue;
+        };
+        let root = place.search.root.as_fd();
+        let patterns = place.of_task(&wanted.patterns);
+        if let Some(packer) = packer.as_mut().filter(|_| wanted.kind == FileType::Symlink)
+            && let Some(target) = kept_target(directory, spec, root, path)
+        {
+            packer.link(path, &target)?;
+            taken.found.extend(patterns);
+            continue;
+        }
+        let base = Base {
+            root,
+            path: directory.path.join(place.name),
+            names: &place.search.names,
+            layers: &layers,
+            is_packed: packer.is_some(),
+            is_resumed,
+            spec,
+            copies: (directory, PACKS),
+        };
+        match take(&base, path, wanted.kind, &mut left_bytes) {
+            Ok(Some(file)) => {
+                taken.found.extend(patterns);
+                match &mut packer {
+                    Some(packer) => packer.file(file)?,
+                    None => taken.files.push(file),
+                }
+            }
+            Ok(None) => {
+                taken.too_large.push((format!("the output `{}` does not fit", shown(path)), patterns))
+            }
+            // Programs leave their pipes and sockets behind, and symlinks to their logs elsewhere.
+            Err(Refusal::Refused(_)) if keeps_all(spec) && wanted.kind != FileType::RegularFile => {
+                taken.links.extend((wanted.kind == FileType::Symlink).then(|| quoted(path)));
+            }
+            Err(Refusal::Refused(why)) => taken.refused.push((why, patterns)),
+            Err(other) => return Err(other),
+        }
+    }
+    taken.files.extend(packer.map(Packer::finish).transpose()?.map(|(whole, blobs)| CapturedFile {
+        path: OutputFile::WHOLE.to_vec(),
+        executable: false,
+        content: Captured::Directory(Box::new(whole), blobs),
+    }));
+    taken.files.sort_unstable_by(|left, right| left.path.cmp(&right.path));
+    Ok(taken)
+}
+
 /// Takes the files that match a pattern, at most `left_bytes` together. `is_resumed` tells that an earlier worker may
 /// have stored them already.
 pub(crate) fn collect(
     directory: &AttemptDirectory,
     spec: &TaskSpec,
-    mut left_bytes: u64,
+    left_bytes: u64,
     is_resumed: bool,
 ) -> Result<Collected, Refusal> {
     let (max_files, max_entries) = match spec.options.large_outputs {
         Some(()) => (MAX_FILES as usize, MAX_ENTRIES as usize),
         None => (OUTPUT_FILES, ENTRIES),
     };
+    let unmoved = if keeps_all(spec) { super::strays::gather(directory).err() } else { None };
     let baseline = Baseline::read(directory);
     let places = search(directory, spec, &baseline, max_entries)?;
     let (mut chosen, clashes) = choose(&places);
@@ -154,74 +250,16 @@ pub(crate) fn collect(
             format!("the output patterns cover more than {max_entries} entries, and only these are searched")
         })
     });
-    let layers = Layers::of(&directory.path);
     let is_exact = spec.options.output_paths.is_some();
-    let mut links =
-        chosen.iter().filter_map(|one| one.source).filter(|(_, one)| one.kind == FileType::Symlink);
-    let keeps_links = links.any(|(at, link)| {
-        places.get(at).is_some_and(|place| needs_directory(directory, spec, place, &link.path))
-    });
-    let mut packer =
-        (chosen.len() > OUTPUT_FILES || keeps_links).then(|| Packer::new(directory, PACKS)).transpose()?;
-    let (mut files, mut too_large, mut left_out, mut found) =
-        (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
-    for place in &places {
-        left_out.extend(place.search.left_out.iter().map(|(why, own)| (why.clone(), place.of_task(own))));
-        found.extend(
-            place.numbers.iter().zip(&place.search.found).filter(|(_, is)| **is).map(|(number, _)| *number),
-        );
-    }
-    for Chosen { path, source } in &chosen {
-        let Some((place, wanted)) = source.and_then(|(at, wanted)| Some((places.get(at)?, wanted))) else {
-            match &mut packer {
-                Some(packer) => packer.directory(path)?,
-                None => files.push(directory_mark(path)),
-            }
-            continue;
-        };
-        let (root, names, patterns) =
-            (place.search.root.as_fd(), &place.search.names, place.of_task(&wanted.patterns));
-        if let Some(packer) = packer.as_mut().filter(|_| wanted.kind == FileType::Symlink)
-            && let Some(target) = kept_target(directory, spec, root, path)
-        {
-            packer.link(path, &target)?;
-            found.extend(patterns);
-            continue;
-        }
-        let path_of_place = directory.path.join(place.name);
-        let base = Base {
-            root,
-            path: path_of_place,
-            names,
-            layers: &layers,
-            is_packed: packer.is_some(),
-            is_resumed,
-            spec,
-            copies: (directory, PACKS),
-        };
-        match take(&base, path, wanted.kind, &mut left_bytes) {
-            Ok(Some(file)) => {
-                found.extend(patterns);
-                match &mut packer {
-                    Some(packer) => packer.file(file)?,
-                    None => files.push(file),
-                }
-            }
-            Ok(None) => too_large.push((format!("the output `{}` does not fit", shown(path)), patterns)),
-            Err(Refusal::Refused(why)) => left_out.push((why, patterns)),
-            Err(other) => return Err(other),
-        }
-    }
-    files.extend(packer.map(Packer::finish).transpose()?.map(|(whole, blobs)| CapturedFile {
-        path: OutputFile::WHOLE.to_vec(),
-        executable: false,
-        content: Captured::Directory(Box::new(whole), blobs),
-    }));
-    files.sort_unstable_by(|left, right| left.path.cmp(&right.path));
+    let Taken { files, found, too_large, refused, links } =
+        take_all(directory, spec, (&places, &chosen), left_bytes, is_resumed)?;
     let is_over_limit = !too_large.is_empty();
-    left_out.splice(..0, too_large.into_iter().chain(cut.clone().map(|why| (why, Vec::new()))));
+    let mut left_out = too_large;
+    left_out.extend(cut.clone().map(|why| (why, Vec::new())));
+    left_out.extend(refused);
     let without_file = spec.outputs.iter().enumerate().find(|(number, _)| !found.contains(number));
-    let new = if is_exact { Vec::new() } else { new_files(directory, spec, &baseline, &places) };
+    let new =
+        if is_exact || keeps_all(spec) { Vec::new() } else { new_files(directory, spec, &baseline, &places) };
     let dropped = dropped(&new, &chosen);
     let missing =
         cut.or_else(|| without_file.map(|one| missing(one, &left_out, dropped.as_deref(), directory)));
@@ -230,14 +268,19 @@ pub(crate) fn collect(
     let removed = removed(directory, spec);
     let changes = super::changes::list(spec, &places, &removed, chosen.iter().map(|one| one.path));
     let private = super::private::list(directory, spec, &places, chosen.iter().map(|one| one.path));
+    let links = (!links.is_empty())
+        .then(|| format!("symlinks to other places stay behind: {}", some_of(links.into_iter(), ", ")));
     let notes = [
         (NoteKind::FilesRemoved, named_removals(&removed)),
-        (NoteKind::NewFilesDropped, dropped),
+        // A task that names its outputs has chosen.
+        (NoteKind::NewFilesDropped, dropped.filter(|_| patterns(spec).is_empty())),
         (NoteKind::CachesSkipped, stayed_behind(&places)),
+        (NoteKind::NewFilesDropped, links),
     ];
     let dropped = notes.into_iter().filter_map(|(kind, text)| Some((kind, text?))).collect();
     left_out.extend(hidden(directory, spec, &chosen, clashes, &new));
-    left_out.extend(written_outside(directory).map(|why| (why, Vec::new())));
+    left_out
+        .extend(unmoved.map(|error| (format!("a file in `~` or `..` cannot be kept: {error}"), Vec::new())));
     left_out.splice(..0, lost_with_checkpoint(directory).map(|why| (why, Vec::new())));
     Ok(Collected { files, missing, left_out: summary(&left_out), dropped, is_over_limit, changes, private })
 }
@@ -251,20 +294,6 @@ fn lost_with_checkpoint(directory: &AttemptDirectory) -> Option<String> {
     let note = "the output files of earlier attempts are missing, because the checkpoint did not have them (raise \
                 `output_limit` above the size of both, or copy the files into the checkpoint, as a gang must)";
     directory.has(LACKS_OUTPUTS).then(|| note.to_owned())
-}
-
-/// Names what the task has written to `..` and to its home, which no pattern can match. Hidden entries are settings and
-/// caches.
-fn written_outside(directory: &AttemptDirectory) -> Option<String> {
-    let home = open(directory.descriptor(), HOME.as_bytes(), OFlags::DIRECTORY).ok();
-    let in_home = home.and_then(|home| names_in(&home, |name| !name.to_bytes().starts_with(b".")).ok());
-    let mut paths = BTreeSet::new();
-    for (start, names) in [("../", directory.foreign_names().ok()), ("~/", in_home)] {
-        paths.extend(names.iter().flatten().map(|name| [start.as_bytes(), name.to_bytes()].concat()));
-    }
-    let names = some_of(paths.iter().map(|path| quoted(path)), ", ");
-    (!paths.is_empty())
-        .then(|| format!("{names}, because Grey keeps only files in the working directory and in $GREY_OUT"))
 }
 
 /// The removed entries that the task's outputs would cover.

@@ -6,7 +6,7 @@ use grey_core::TaskSpec;
 use grey_directory::link_stays_inside;
 use rustix::fs::{FileType, OFlags, ResolveFlags};
 
-use super::places::{Place, has_project, keeps_changes};
+use super::places::{Place, has_project, keeps_all, keeps_changes};
 use crate::directory::stable::known_paths;
 use crate::directory::{AttemptDirectory, OUT, WORK};
 use crate::reading::{open_with, read_link};
@@ -41,11 +41,13 @@ pub(super) fn kept_target(
             known_paths(&directory.path).into_iter().flat_map(|known| [known.join(WORK), known.join(OUT)]);
         moved = tops.into_iter().find_map(|top| relative(top.as_os_str().as_encoded_bytes(), path, &target));
     }
-    Some(moved.unwrap_or(target)).filter(|target| link_stays_inside(path, target))
+    // Only the command that has submitted a task creates a symlink to another place for it.
+    let may_leave = keeps_all(spec) && spec.options.list_changes.is_some();
+    Some(moved.unwrap_or(target)).filter(|target| may_leave || link_stays_inside(path, target))
 }
 
 fn returns_project(spec: &TaskSpec) -> bool {
-    has_project(spec) && keeps_changes(spec)
+    keeps_all(spec) || (has_project(spec) && keeps_changes(spec))
 }
 
 /// Whether the result must be a directory because of this symlink. A list of files has a symlink to a file as a copy.

@@ -12,7 +12,7 @@ use crate::inputs::baseline::Baseline;
 use crate::reading::open;
 
 /// The patterns of a task: those that need a match, and then the optional ones.
-pub(super) fn patterns(spec: &TaskSpec) -> Vec<&str> {
+pub(crate) fn patterns(spec: &TaskSpec) -> Vec<&str> {
     spec.outputs.iter().chain(spec.options.optional_outputs.iter().flatten()).map(String::as_str).collect()
 }
 
@@ -23,6 +23,26 @@ pub(crate) fn has_project(spec: &TaskSpec) -> bool {
 /// Whether a task keeps all of its changes without needing any, as `--results` asks for a project and for `grey map`.
 pub(super) fn keeps_changes(spec: &TaskSpec) -> bool {
     spec.options.optional_outputs.iter().flatten().any(|pattern| pattern == EVERYTHING)
+}
+
+pub(crate) fn keeps_all(spec: &TaskSpec) -> bool {
+    spec.options.keep_all.is_some()
+}
+
+/// Whether a task has a home beside its working directory, so that the caches and settings of programs are no outputs.
+pub(crate) fn has_own_home(spec: &TaskSpec) -> bool {
+    // A hidden input, such as `.gitconfig`, is meant for the home.
+    let directories = spec.options.directories.iter().flatten().map(|directory| &directory.path);
+    let mut paths = spec.inputs.iter().map(|file| &file.path).chain(directories);
+    has_project(spec)
+        || spec.options.download_cache.is_some()
+        || (keeps_all(spec) && !paths.any(|path| path.starts_with('.')))
+}
+
+fn works_at_home(spec: &TaskSpec) -> bool {
+    !has_own_home(spec)
+        && spec.options.run_as.is_none()
+        && spec.environment.iter().all(|(name, _)| name != "HOME")
 }
 
 /// The matches in `$GREY_OUT` or in the working directory.
@@ -66,8 +86,8 @@ pub(super) fn search<'a>(
     }
     let (patterns, mut places) = (patterns(spec), Vec::<Place<'_>>::new());
     for (name, baseline) in [(OUT, None), (WORK, Some(baseline))] {
-        let is_open =
-            |number: &usize| has_project(spec) || !places.iter().any(|place| place.has_match(*number));
+        let searches_both = has_project(spec) || keeps_all(spec);
+        let is_open = |number: &usize| searches_both || !places.iter().any(|place| place.has_match(*number));
         let numbers: Vec<usize> = (0..patterns.len()).filter(is_open).collect();
         if numbers.is_empty() {
             break;
@@ -86,6 +106,7 @@ pub(super) fn search<'a>(
         search.is_whole =
             numbers.iter().map(|number| !places.iter().any(|place| place.has_match(*number))).collect();
         search.skips_rebuildable = name == WORK && (has_project(spec) || keeps_changes(spec));
+        search.is_home = keeps_all(spec) && works_at_home(spec);
         let is_complete = search.walk(max_entries)?;
         places.push(Place { name, search, numbers, is_complete });
     }

@@ -37,6 +37,8 @@ pub(super) struct Search<'a> {
     pub(super) is_whole: Vec<bool>,
     /// Whether [`EVERYTHING`] passes over the directories that a tool can build again.
     pub(super) skips_rebuildable: bool,
+    /// Whether the root is also a home, whose new hidden entries are the caches and settings of programs.
+    pub(super) is_home: bool,
     /// The directories that it has passed over.
     pub(super) rebuildable: Vec<Vec<u8>>,
     marked_directories: usize,
@@ -79,6 +81,7 @@ impl<'a> Search<'a> {
             trusts_stamps: false,
             is_whole: Vec::new(),
             skips_rebuildable: false,
+            is_home: false,
             rebuildable: Vec::new(),
             marked_directories: 0,
             paths: &[],
@@ -115,6 +118,10 @@ impl<'a> Search<'a> {
         named_by.is_some_and(|number| self.is_whole.get(number) == Some(&true)) || !self.is_input(path)
     }
 
+    fn is_of_home(&self, path: &[u8]) -> bool {
+        self.is_home && path.starts_with(b".") && !path.contains(&b'/') && !self.is_input(path)
+    }
+
     /// Whether [`EVERYTHING`] passes over a directory that no pattern names, although it enters the one above.
     fn skips(&mut self, path: &[u8]) -> bool {
         if !self.skips_rebuildable || self.patterns.iter().all(|pattern| pattern.text() != EVERYTHING) {
@@ -125,7 +132,8 @@ impl<'a> Search<'a> {
             marked += 1;
             marked <= MAX_MARKED_DIRECTORIES
         };
-        let skips = is_rebuildable(self.root.as_fd(), path, |mark| self.is_input(mark), may_read_rules);
+        let skips = self.is_of_home(path)
+            || is_rebuildable(self.root.as_fd(), path, |mark| self.is_input(mark), may_read_rules);
         self.marked_directories = marked;
         self.rebuildable.extend(skips.then(|| path.to_vec()));
         skips
@@ -207,7 +215,9 @@ impl<'a> Search<'a> {
                 *names = names.saturating_add(1);
                 let mut patterns = self.matching(&below, is_skipped)?;
                 patterns.extend(named_by);
-                if !patterns.is_empty() && self.is_output(&below, named_by) {
+                if self.is_of_home(&below) {
+                    self.rebuildable.push(below);
+                } else if !patterns.is_empty() && self.is_output(&below, named_by) {
                     self.wanted.push(Wanted { path: below, kind, patterns });
                 }
             }

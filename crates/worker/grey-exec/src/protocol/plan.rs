@@ -60,7 +60,9 @@ const STABLE_PATH_MARK: [u8; 4] = [0xea; 4];
 const OFFERED_INPUT_MARK: [u8; 4] = [0xe9; 4];
 /// Precedes the absent files of a plan, before [`OFFERED_INPUT_MARK`].
 const ABSENT_FILES_MARK: [u8; 4] = [0xe8; 4];
-/// With the number of a signal added, asks a guard whose task runs to send it to the main process.
+/// Precedes the supervision of a plan, before [`ABSENT_FILES_MARK`].
+const SUPERVISION_MARK: [u8; 4] = [0xe7; 4];
+/// With the number of a signal added, asks a guard whose task runs to send it as a warning.
 pub(crate) const CONTROL_SIGNAL: u8 = 0x80;
 /// Asks a guard whose task runs for another program inside of the attempt, with its descriptors.
 pub(crate) const CONTROL_EXEC: u8 = b'X';
@@ -166,6 +168,34 @@ impl Allotment {
     }
 }
 
+/// The treatment of a task's processes beside its main one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Supervision {
+    /// The patterns of its outputs.
+    pub(crate) outputs: Vec<String>,
+    /// The time that a process gets to finish an output after the end of the main one.
+    pub(crate) writer_timeout_ms: u64,
+    /// Whether the warning before the timeout goes to the main process, and not to those that handle it.
+    pub(crate) warns_only_main: bool,
+}
+
+impl Supervision {
+    fn encode(&self, bytes: &mut Vec<u8>) {
+        put_length(bytes, self.outputs.len());
+        self.outputs.iter().for_each(|pattern| put(bytes, pattern.as_bytes()));
+        bytes.extend_from_slice(&self.writer_timeout_ms.to_le_bytes());
+        bytes.push(u8::from(self.warns_only_main));
+    }
+
+    fn decode(rest: &mut &[u8]) -> Option<Supervision> {
+        Some(Supervision {
+            outputs: take_list(rest, |rest| String::from_utf8(take(rest)?.to_vec()).ok())?,
+            writer_timeout_ms: take_u64(rest)?,
+            warns_only_main: take_byte(rest)? != 0,
+        })
+    }
+}
+
 /// The guard's instructions for one attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Plan {
@@ -180,8 +210,9 @@ pub(crate) struct Plan {
     pub(crate) command: Vec<Vec<u8>>,
     /// The whole environment, each `NAME=value`.
     pub(crate) environment: Vec<Vec<u8>>,
-    /// The paths in [`Plan::work`] that a watched task must not look for. Shims that do not list
-    /// [`crate::protocol::message::SEPARATION_TAG`] refuse this field and the next 5.
+    /// Shims that do not list [`crate::protocol::message::SEPARATION_TAG`] refuse this field and the next 6.
+    pub(crate) supervision: Option<Supervision>,
+    /// The paths in [`Plan::work`] that a watched task must not look for.
     pub(crate) absent_files: Vec<PathBuf>,
     /// With it, standard input is a pipe from the guard.
     pub(crate) offered_input: Option<OfferedInput>,
@@ -243,6 +274,10 @@ impl Plan {
     }
 
     fn encode_marked_parts(&self, bytes: &mut Vec<u8>) {
+        if let Some(supervision) = &self.supervision {
+            bytes.extend_from_slice(&SUPERVISION_MARK);
+            supervision.encode(bytes);
+        }
         if !self.absent_files.is_empty() {
             bytes.extend_from_slice(&ABSENT_FILES_MARK);
             put_length(bytes, self.absent_files.len());
@@ -318,6 +353,7 @@ impl Plan {
         take_list(&mut rest, |_| None::<()>)?;
         let command = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
         let environment = take_list(&mut rest, |rest| take(rest).map(<[u8]>::to_vec))?;
+        let supervision = take_marked(&mut rest, SUPERVISION_MARK, Supervision::decode)?;
         let absent_files = take_marked_list(&mut rest, ABSENT_FILES_MARK, |rest| take(rest).map(path))?;
         let offered_input = take_marked(&mut rest, OFFERED_INPUT_MARK, |rest| match take_byte(rest)? {
             0 => Some(OfferedInput::Withheld),
@@ -360,6 +396,7 @@ impl Plan {
             stdin,
             command,
             environment,
+            supervision,
             absent_files,
             offered_input,
             stable_path,
@@ -618,6 +655,7 @@ mod tests {
 
     fn plan() -> Plan {
         Plan {
+            supervision: None,
             absent_files: Vec::new(),
             offered_input: None,
             stable_path: None,
@@ -702,6 +740,11 @@ mod tests {
         }
         let limited = Plan {
             resource_caps: Some(ResourceCaps::default()),
+            supervision: Some(Supervision {
+                outputs: vec!["**".into()],
+                writer_timeout_ms: 5,
+                warns_only_main: true,
+            }),
             absent_files: vec!["data".into()],
             offered_input: Some(OfferedInput::Streamed),
             stable_path: Some("/srv/t".into()),

@@ -1,6 +1,6 @@
 //! Resolves a task's paths as the kernel does, and notes the parts of them that lie outside of its directory.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
@@ -14,6 +14,8 @@ use grey_machine::reads::{MAX_PATHS, shown};
 
 /// The kernel follows this many symlinks in one path.
 const MAX_LINKS: usize = 40;
+/// The most missing paths of the working directory that are noted beside the absent files.
+const MAX_MISSING: usize = 256;
 
 fn parent_length(path: &[u8]) -> usize {
     path.iter().rposition(|byte| *byte == b'/').unwrap_or(0)
@@ -58,6 +60,9 @@ pub(super) struct Paths {
     known: HashMap<Vec<u8>, Known>,
     /// The absent files that the task has not used yet, by their absolute paths.
     absent: HashMap<Vec<u8>, Vec<u8>>,
+    /// The working directory with a final slash, and the paths in it that the task has looked for in vain.
+    work: Vec<u8>,
+    missing: HashSet<Vec<u8>>,
     uses_times: bool,
     pub(super) notes: Notes,
 }
@@ -74,6 +79,8 @@ impl Paths {
             is_full,
             known: HashMap::new(),
             absent,
+            work: bytes(&plan.work().join("")),
+            missing: HashSet::new(),
             uses_times: false,
             notes,
         }
@@ -93,6 +100,15 @@ impl Paths {
             && !access.has(Access::WRITE)
         {
             self.notes.add(&Note::Missed(relative));
+        } else if self.missing.len() < MAX_MISSING
+            && !access.has(Access::WRITE)
+            && let Some(relative) = path.strip_prefix(self.work.as_slice())
+            && !self.missing.contains(relative)
+            && as_path(path).symlink_metadata().is_err()
+        {
+            // The user may have such a file at the next run, which must not be a cache hit then.
+            self.missing.insert(relative.to_vec());
+            self.notes.add(&Note::Missed(relative.to_vec()));
         }
     }
 

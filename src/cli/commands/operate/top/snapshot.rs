@@ -6,7 +6,8 @@ use grey_api::{
     Client, ClientError, ClusterStatus, EqualWorkers, HealthStatus, JobStatus, NodeStatus, TaskStatus,
     TenantStatus, UsageSample, WorkerStatus, calls,
 };
-use grey_client::waiting::job::{is_stopping, waiting_reason};
+use grey_client::outcome::is_stopping;
+use grey_client::waiting::job::waiting_reason;
 use serde::Serialize;
 
 use crate::cli::commands::operate::node::doing;

@@ -5,7 +5,7 @@ mod waiting;
 
 use std::path::PathBuf;
 
-use grey_api::{Call, Client, ClientError, JobList, JobStatus, TaskStatus, calls, queries};
+use grey_api::{Call, Client, ClientError, JobList, JobStatus, calls, queries};
 use grey_client::connection::names::{Names, Purpose, Selection, kind_of_id};
 use grey_client::connection::routes::segment;
 use grey_client::connection::session::{Target, connect};
@@ -19,16 +19,15 @@ use grey_client::results::bundle::{save_bundle, tasks_of_job};
 use grey_client::results::cache::hits;
 use grey_client::results::destination::Destination;
 use grey_client::results::expired::Expired;
-use grey_client::results::job_results::{save_proofs, save_results};
+use grey_client::results::fetch::Fetch;
+use grey_client::results::job_results::save_proofs;
 use grey_client::results::junit;
-use grey_client::results::stages::{Pipeline, save_stages};
+use grey_client::results::layout::Layout;
 use grey_client::results::task_results::every_task;
 use grey_client::system::block_on;
-use grey_client::waiting::job::{STOPPING, is_stopping};
 use grey_client::{NoticeKind, Reporter, harmless, units};
 
-use self::waiting::wait_without_results;
-pub use self::waiting::{wait, wait_for_one_of_many};
+pub use self::waiting::{destination, wait, wait_and_fetch, wait_for_one_of_many};
 use super::events;
 use super::listing::TaskPrinter;
 use super::task::{cancel, change_timeout};
@@ -61,6 +60,9 @@ pub enum JobCommand {
         /// Wait for each task, and print its output as it is written
         #[arg(long, short)]
         follow: bool,
+        /// Begin with the last lines of each task
+        #[arg(long, short = 'n', value_name = "LINES")]
+        tail: Option<u64>,
     },
     /// Show the results of a job's tasks
     Result(ResultArguments),
@@ -92,6 +94,9 @@ pub enum JobCommand {
     Wait {
         /// The job [default: your latest job]
         job: Option<String>,
+        /// Directory or s3:// prefix for the results, as with `grey job result`
+        #[arg(long, value_name = "DIR")]
+        results: Option<PathBuf>,
     },
     /// Count the verdicts of re-executions, and list contradicted results; exits with 1 if there is one, and with 3 if
     /// verdicts are missing or inconclusive
@@ -115,6 +120,9 @@ pub enum JobCommand {
         /// Wait until the new job finishes, as `grey job wait` does
         #[arg(long)]
         wait: bool,
+        /// Directory or s3:// prefix for the results, as with `grey job result`
+        #[arg(long, value_name = "DIR", requires = "wait")]
+        results: Option<PathBuf>,
     },
     /// Delete the logs, output files and inputs of finished jobs. Their records, hashes and proofs remain
     #[command(after_help = "An input stays on the servers while another job uses it.")]
@@ -150,12 +158,16 @@ pub struct ResultArguments {
     /// Write a JUnit report of all tasks to this file
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Directory or s3:// prefix for the logs, output files and proofs of these tasks
+    /// Directory or s3:// prefix for the results. A pipeline, an array and `grey map` keep their layout; other jobs get
+    /// that of --by-task
     #[arg(long, value_name = "DIR")]
     results: Option<PathBuf>,
     /// Write only output files, as DIR/STAGE/FILE, and fetch only what has changed. JOB/STAGE implies this
     #[arg(long, requires = "results")]
     by_stage: bool,
+    /// Write a directory for each task, with its logs, output files, result and proof
+    #[arg(long, requires = "results", conflicts_with = "by_stage")]
+    by_task: bool,
     /// Print one table in CSV, with each task's item, outcome and short output
     #[arg(long, conflicts_with = "results")]
     csv: bool,
@@ -185,9 +197,9 @@ pub struct ListArguments {
     /// List only jobs before this one
     #[arg(long, help_heading = "Pages")]
     before: Option<String>,
-    /// Maximum number of jobs; 0 for all
-    #[arg(long, default_value_t = 20, help_heading = "Pages")]
-    limit: u64,
+    /// Maximum number of jobs; 0 for all [default: 20 in a table, else all]
+    #[arg(long, help_heading = "Pages")]
+    limit: Option<u64>,
 }
 
 impl ListArguments {
@@ -257,7 +269,7 @@ async fn subject(command: &JobCommand, names: Names<'_>) -> Result<Selection, Er
         | JobCommand::Events { job }
         | JobCommand::Verdicts(VerdictsArguments { job, .. })
         | JobCommand::Proof { job, .. }
-        | JobCommand::Wait { job } => (job.as_ref(), Purpose::Read),
+        | JobCommand::Wait { job, .. } => (job.as_ref(), Purpose::Read),
         JobCommand::Rerun { job, .. } => (Some(job), Purpose::Continue),
         JobCommand::Timeout { job, .. } => (Some(job), Purpose::Change),
     };
@@ -279,22 +291,25 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             JobCommand::Queue => queue::show(&client, output).await,
             JobCommand::List(arguments) => {
                 arguments.before.as_deref().map(segment).transpose()?;
-                let next = paging::print(&client, arguments.jobs(), arguments.limit, output).await?;
+                let next =
+                    paging::print(&client, arguments.jobs(), output.row_limit(arguments.limit, 20), output)
+                        .await?;
                 if let Some(next) = next {
                     output.note(&format!("there are more: add --before {next}, or --limit 0 for all"));
                 }
                 Ok(0)
             }
-            JobCommand::Logs { stderr, follow, .. } => {
-                let routes = Route::of(*stderr);
+            JobCommand::Logs { stderr, follow, tail, .. } => {
+                let routes = &Route::of(*stderr, *tail);
                 if *follow {
                     return logs::follow_selection(&client, selection, routes, output).await;
                 }
                 let expired = Expired::default();
-                let printing = every_task(&client, job, None, async |task| match selection.has(&task) {
-                    true => logs::print_one_of_many(&client, &task, routes, &expired, output).await,
-                    false => Ok(()),
-                });
+                let printing =
+                    every_task(&client, selection, None, async |task| match selection.has(&task) {
+                        true => logs::print_one_of_many(&client, &task, routes, &expired, output).await,
+                        false => Ok(()),
+                    });
                 tokio::select! {
                     printed = printing => printed?,
                     () = output.until_closed() => return Ok(0),
@@ -314,14 +329,16 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             JobCommand::Proof { out, .. } => {
                 proofs(&client, job, &out.clone().unwrap_or_default(), output).await
             }
-            JobCommand::Wait { .. } => {
+            JobCommand::Wait { results, .. } => {
+                let results = destination(results.as_deref()).await?;
                 // `wait` retries, which would hide a wrong address. The local cluster has answered `connect`.
                 if matches!(target, Target::Remote(_)) {
                     client.call(calls::get_job(job)).await?;
                 }
-                wait_without_results(&client, job, output).await
+                wait_and_fetch(&client, job, results.as_ref(), output).await
             }
-            JobCommand::Rerun { all, tasks, key, wait: waits, .. } => {
+            JobCommand::Rerun { all, tasks, key, wait: waits, results, .. } => {
+                let results = destination(results.as_deref()).await?;
                 let tasks = if tasks.is_empty() {
                     None
                 } else {
@@ -334,7 +351,7 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 warn_of(&created.notes, output);
                 if *waits {
                     output.note(&format!("job {} with {} task(s)", created.job, created.tasks));
-                    return wait_without_results(&client, &created.job, output).await;
+                    return wait_and_fetch(&client, &created.job, results.as_ref(), output).await;
                 }
                 output.result(&created, || format!("{}\n", created.job))?;
                 output.note(&format!("{} task(s); next: grey job wait {}", created.tasks, created.job));
@@ -393,19 +410,11 @@ async fn result(
     arguments: &ResultArguments,
     output: &Output,
 ) -> Result<u8, Error> {
-    let ResultArguments { job: _, state, junit, results, by_stage, csv } = arguments;
+    let ResultArguments { job: _, state, junit, results, by_stage, by_task, csv } = arguments;
     let job = selection.job.as_str();
-    let results = results.as_deref().map(Destination::of).transpose()?;
-    if let Some(results) = &results {
-        results.check().await?;
-    }
+    let results = destination(results.as_deref()).await?;
     // The request for the tasks gets the same error.
     let status = client.call(calls::get_job(job)).await.ok();
-    if let Some(whole) = status.as_ref().and_then(|status| status.partial_rerun_of.as_ref()) {
-        output.notify(NoticeKind::ResultIncomplete, &format!(
-            "{job} repeats only some tasks of {whole}, so these are not all results; {whole} and its other reruns have the rest"
-        ));
-    }
     let least = match &status {
         Some(status) => verdicts::warn_of_job(client, status, output).await,
         None => 0,
@@ -433,35 +442,19 @@ async fn result(
     }
     let (mut tasks, expired) = (TaskPrinter::new(output), Expired::default());
     if let Some(results) = &results {
-        let unfinished = status.as_ref().and_then(unfinished);
         results.note_earlier_job(client, job).await;
         // The default action of a signal would leave a part of a file.
         let mut stops = StopSignals::watch_for_cleanup()?;
-        let saving = async {
-            if !by_stage && selection.is_whole() {
-                return save_results(client, job, state, results, output, |page| tasks.add(page)).await;
-            }
-            let (name, rehashes) =
-                (&client.call(calls::get_job(job)).await?.name, Reading::default().rehashes());
-            let is_part = status.as_ref().is_some_and(|status| status.partial_rerun_of.is_some());
-            let pipeline =
-                Pipeline { name, task_file: None, has_all_tasks: is_part.then_some(false), rehashes };
-            let is_wanted = |task: &TaskStatus| {
-                let is_wanted = selection.has(task) && state.is_none_or(|state| task.state == state);
-                tasks.add(is_wanted.then(|| task.clone()));
-                is_wanted
-            };
-            save_stages(client, (job, pipeline), results, output, is_wanted).await
-        };
+        let layout = by_stage.then_some(Layout::ByStage).or(by_task.then_some(Layout::ByTask));
+        let fetch =
+            Fetch { selection, state, layout, task_file: None, rehashes: Reading::default().rehashes() };
+        let saving = fetch.save(client, results, output, |task| tasks.add([task.clone()]));
         tokio::select! {
             saved = saving => expired.tolerate(results.finish(saved, output))?,
             () = stops.recv() => return Ok(stops.exit_status),
         }
-        if let Some(unfinished) = unfinished {
-            output.note(&unfinished);
-        }
     } else {
-        let listing = every_task(client, job, state, async |task| {
+        let listing = every_task(client, selection, state, async |task| {
             tasks.add(selection.has(&task).then_some(task));
             Ok(())
         });
@@ -536,13 +529,6 @@ async fn proofs(
     to.create(std::path::Path::new(""))?;
     let written = save_proofs(client, job, &to, output).await?;
     Ok(if written == 0 { ANSWER_IS_NO } else { 0 })
-}
-
-/// The note for results that are saved before their job has ended.
-fn unfinished(status: &JobStatus) -> Option<String> {
-    let job = Some(&status.id).filter(|_| !status.ended)?;
-    let why = if is_stopping(status) { STOPPING } else { "tasks are still waiting or running" };
-    Some(format!("the results of {job} are incomplete: {why}; repeat this after `grey job wait {job}`"))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use clap::builder::Resettable;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use grey_api::JobRequest;
 use grey_client::error::Error;
+use grey_client::files::local_inputs::is_set;
 use grey_client::inside::ports::Mapping;
 use grey_client::units;
 use grey_taskfile::{FILES_SUBJECT, FlaggedTask, JOB_SUBJECT, RESULTS_SUBJECT, task_flags};
@@ -118,6 +119,9 @@ pub struct RunArguments {
     /// Print stdout and stderr when the task has finished, exactly as its last attempt wrote them
     #[arg(long, help_heading = RESULTS_SUBJECT)]
     pub buffered: bool,
+    /// Print every step; otherwise a successful run adds only one line [env: GREY_VERBOSE=1]
+    #[arg(long, short, help_heading = RESULTS_SUBJECT)]
+    verbose: bool,
     /// Tenant of the task [default: the context's, else `default`] [env: GREY_TENANT]
     #[arg(long, short, value_name = "TENANT", help_heading = JOB_SUBJECT)]
     tenant: Option<String>,
@@ -148,6 +152,12 @@ pub struct RunArguments {
 }
 
 impl RunArguments {
+    /// Whether the user needs each notice at once, such as the address of a port.
+    pub(super) fn shows_steps(&self) -> bool {
+        let is_plain = self.port.is_empty() && !self.detach && !self.interactive && !self.dry_run;
+        self.verbose || is_set(grey_variables::VERBOSE) || !is_plain
+    }
+
     /// Refuses options that do not go with a terminal, or need one. The parser cannot, because `grey shell` has no flag.
     pub(super) fn check_terminal(&self) -> Result<(), Error> {
         let obstacles = [

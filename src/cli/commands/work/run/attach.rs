@@ -3,20 +3,23 @@
 use std::path::PathBuf;
 
 use grey_api::calls;
-use grey_client::connection::names::{Names, Purpose};
+use grey_client::connection::names::{Names, Purpose, Selection, kind_of_id};
 use grey_client::connection::session::{Target, connect};
 use grey_client::connection::stop_signals::StopSignals;
 use grey_client::error::Error;
 use grey_client::inside::forwarding::Forwarding;
 use grey_client::inside::ports::Mapping;
 use grey_client::results::destination::Destination;
+use grey_client::results::layout::{Layout, Remembered};
 use grey_client::run::record::Record;
 use grey_client::waiting::task::OnSignal;
 
 use super::following::{Following, block_on_run};
 use super::interactive::{is_wrapped, must_have_terminal};
 use crate::cli::commands::work::inside::port::mapping;
+use crate::cli::commands::work::job::{destination, wait_and_fetch};
 use crate::cli::output::Output;
+use crate::cli::output::logs::{Route, follow_selection};
 
 /// Arguments of `grey attach`.
 #[derive(clap::Args)]
@@ -28,9 +31,10 @@ Examples:
 
 It prints the output from its start, or returns to the terminal of `grey shell`. On the machine where you started
 the task, it also fetches the files and the proof that you asked for. It exits with the task's status.
+For a job of several tasks, it prints their output one after another, and fetches as `grey job result` does.
 Ctrl-C leaves the task running.")]
 pub struct AttachArguments {
-    /// The task, such as t42 or the name of its job [default: the only task of your latest job]
+    /// The task or the job, such as t42, j17 or its name [default: your latest job]
     task: Option<String>,
     /// Forward a local port to the task; may be repeated [default: those given to `grey run`]
     #[arg(long, short, value_parser = mapping, value_name = "[LOCAL:]PORT")]
@@ -40,12 +44,40 @@ pub struct AttachArguments {
     results: Option<PathBuf>,
 }
 
+enum Subject {
+    Task(String),
+    /// One with several tasks, or with a layout for its results.
+    Job(String),
+}
+
+async fn subject(names: Names<'_>, name: Option<&str>) -> Result<Subject, Error> {
+    if let Some(task) = name.filter(|name| kind_of_id(name) == Some("task")) {
+        return Ok(Subject::Task(task.to_owned()));
+    }
+    let mut selection = names.selection(name, Purpose::Continue).await?;
+    if !selection.is_whole() {
+        return selection.only_task(names.client, name).await.map(Subject::Task);
+    }
+    let job = names.client.call(calls::get_job(&selection.job)).await?;
+    let is_plain = job.tasks == 1 && Remembered::of(&job.labels).layout == Layout::ByTask;
+    Ok(if is_plain { Subject::Task(job.first_task) } else { Subject::Job(job.id) })
+}
+
 pub fn attach(arguments: &AttachArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     block_on_run(async {
         let client = &connect(target, output).await?;
-        let task = Names { client, target, reporter: output }
-            .task(arguments.task.as_deref(), Purpose::Continue)
-            .await?;
+        let names = Names { client, target, reporter: output };
+        let task = match subject(names, arguments.task.as_deref()).await? {
+            Subject::Task(task) => task,
+            Subject::Job(job) => {
+                let results = destination(arguments.results.as_deref()).await?;
+                let selection = Selection::whole(&job).with_reruns(client).await?;
+                return match follow_selection(client, &selection, &Route::of(false, None), output).await? {
+                    0 => wait_and_fetch(client, &job, results.as_ref(), output).await,
+                    interrupted => Ok(interrupted),
+                };
+            }
+        };
         let status = client.call(calls::get_task(&task)).await?;
         let has_terminal = is_wrapped(&status.command) && !status.ended();
         if has_terminal {

@@ -4,13 +4,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use grey_api::{Client, TaskRequest, TaskStatus};
+use grey_api::{Client, TaskRequest, TaskStatus, calls};
 use grey_client::Reporter;
 use grey_client::connection::retry::has_ended;
 use grey_client::connection::stop_signals::{StopSignals, is_stopping};
-use grey_client::error::{Error, INTERRUPTED};
+use grey_client::error::{Error, INTERRUPTED, RUN_FAILED};
 use grey_client::inside::forwarding::Forwarding;
 use grey_client::results::landing::CONFLICT;
+use grey_client::run::abandoned::abandon;
 use grey_client::run::ending::{end, final_result};
 use grey_client::run::input_source::InputSource;
 use grey_client::run::input_stream::feed;
@@ -24,6 +25,8 @@ use crate::cli::output::{Format, Output};
 
 /// How long the remaining output of a cancelled task is printed. The task may take longer to stop.
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a run that has failed tries to cancel its task.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a command that follows a task.
 pub fn block_on_run(work: impl Future<Output = Result<u8, Error>>) -> Result<u8, Error> {
@@ -77,9 +80,12 @@ impl Following<'_> {
             never = feeding => never,
             never = ports.serve(client, task, has_terminal, output, &silent) => never,
         };
-        let explain =
-            |error| if has_ended(client) { cluster_stopped(error, task) } else { still_running(error, task) };
-        let Some(status) = status.map_err(explain)? else {
+        let status = match status {
+            Err(error) if asked.is_some() => return Err(give_up(client, task, error).await),
+            Err(error) if has_ended(client) => return Err(cluster_stopped(error, task)),
+            status => status.map_err(|error| still_running(error, task))?,
+        };
+        let Some(status) = status else {
             output.note(&format!(
                 "detached; `grey task wait {task}` waits for the task, and `grey attach {task}` follows it again"
             ));
@@ -111,8 +117,32 @@ impl Following<'_> {
         if finished.as_ref().err().is_none_or(|error| error.code == Some(CONFLICT)) {
             record.iter().for_each(Record::remove);
         }
+        // 1 would pass for the task's own status.
+        let finished = finished
+            .map(|status| if status == 0 && output.has_incomplete_results() { RUN_FAILED } else { status });
         finished.map_err(|error| if has_ended(client) { cluster_stopped(error, task) } else { error })
     }
+}
+
+/// Ends the task of a run that fails. Its user will run the command again, so its effects would happen twice.
+async fn give_up(client: &Client, task: &str, error: Error) -> Error {
+    if has_ended(client) {
+        let error = Error { message: format!("the local cluster stopped: {}", error.message), ..error };
+        return match abandon(client, task) {
+            Ok(()) => {
+                error.hint(format!("{task} will not start again; `grey logs {task}` has its output so far"))
+            }
+            Err(_) => {
+                error.hint(format!("{task} starts again with the cluster, unless you `grey cancel {task}`"))
+            }
+        };
+    }
+    let cancelled = tokio::time::timeout(CANCEL_TIMEOUT, client.call(calls::cancel_task(task))).await;
+    if !matches!(cancelled, Ok(Ok(_))) {
+        return still_running(Error { tells_fate: false, ..error }, task);
+    }
+    let earlier = error.hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default();
+    error.hint(format!("{task} is cancelled, unless it had finished{earlier}"))
 }
 
 fn cluster_stopped(error: Error, task: &str) -> Error {

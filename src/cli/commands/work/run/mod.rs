@@ -6,6 +6,7 @@ mod following;
 mod interactive;
 
 use std::io::IsTerminal;
+use std::path::Path;
 
 pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, TaskArguments, for_shell, with_options};
 pub use attach::{AttachArguments, attach};
@@ -23,18 +24,28 @@ use grey_client::run::record::{View, Wishes, remember};
 use grey_client::submission::prepare::Mode;
 use grey_client::submission::{Origin, Submission};
 use grey_client::waiting::task::OnSignal;
-use grey_client::{Progress, Reporter};
+use grey_client::{NoticeKind, Progress, Reporter};
 use grey_inputs::Inputs;
 use grey_taskfile::{FlaggedTask, Kind, Prepared, TaskFacts};
 
 use super::dry_run;
 use crate::cli::output::Output;
 
+/// The destination at `place`, which is the one that `--results` has `named`, or else the command's own choice.
+pub fn destination_of(named: Option<&Path>, place: Option<&Path>) -> Result<Option<Destination>, Error> {
+    match named {
+        Some(named) => Destination::of(named).map(Some),
+        None => Ok(place.map(Destination::unnamed)),
+    }
+}
+
 pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     arguments.check_terminal()?;
     let flags = arguments.setting.flags(&arguments.task.0, output)?;
     let project = flags.project().filter(|_| arguments.interactive);
-    let results = flags.results(arguments.results.as_deref())?.or(project);
+    let named = arguments.results.as_deref();
+    let results =
+        flags.results(named)?.filter(|_| named.is_some() || arguments.setting.has_defaults()).or(project);
     if arguments.print_task_file {
         output.bytes(flags.task_file(&arguments.command, &arguments.job())?.as_bytes())?;
         return Ok(0);
@@ -42,14 +53,16 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     if arguments.interactive && !arguments.dry_run {
         interactive::must_have_terminal()?;
     }
+    if !arguments.shows_steps() {
+        output.hold_steps();
+    }
     writable("--proof", arguments.proof.as_deref())?;
     let mode = if arguments.dry_run { Mode::Preview } else { Mode::Submit };
     let preparation = arguments.reading.preparation(results.as_deref(), mode, target)?;
-    let results = results.as_deref().map(Destination::of).transpose()?;
+    let results = destination_of(named, results.as_deref())?;
     let mut ready =
         preparation.run(output, |inputs| flags.prepare(&arguments.command, &arguments.job(), inputs))?;
-    let Prepared { request, inputs, is_like_shell, facts, .. } = &mut ready.prepared;
-    let is_like_shell = *is_like_shell;
+    let Prepared { request, inputs, facts, .. } = &mut ready.prepared;
     let task = request.tasks.first_mut().ok_or_else(|| Error::failed("the command has no task"))?;
     attach_streams(arguments, &flags, task, inputs, output)?;
     let input = offer_input(arguments, task, facts)?;
@@ -89,7 +102,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         let created = created.map_err(|error| with_options(with_way_around_input(error, is_offered)))?;
         let client = &sent.client;
         let task = &created.first_task;
-        output.note(&format!("task {task} (job {})", created.job));
+        output.notify(NoticeKind::Summary, &format!("task {task} (job {})", created.job));
         let remembering = remember(client, &created, wishes, arguments.detach, output);
         let Some(record) = stops.during(remembering, output).await else { return Ok(INTERRUPTED) };
         // A signal during the submission has promised a cancel.
@@ -100,7 +113,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
             return Ok(0);
         }
         // A program with a terminal gets Ctrl-C from there.
-        let on_signal = if is_like_shell && !has_terminal { OnSignal::Interrupt } else { OnSignal::Cancel };
+        let on_signal = if has_terminal { OnSignal::Cancel } else { OnSignal::Interrupt };
         let following = Following {
             client,
             task,

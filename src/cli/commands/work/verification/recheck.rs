@@ -42,9 +42,9 @@ struct Signer {
 pub struct SignedArguments {
     #[command(flatten)]
     signer: Signer,
-    /// Maximum number of results; 0 for all
-    #[arg(long, default_value_t = 100)]
-    limit: u64,
+    /// Maximum number of results; 0 for all [default: 100 in a table, else all]
+    #[arg(long)]
+    limit: Option<u64>,
 }
 
 /// Arguments of `grey task recheck`.
@@ -128,7 +128,10 @@ impl Page for SignedResultList {
 /// Runs `grey task signed`.
 pub async fn signed(client: &Client, arguments: &SignedArguments, output: &Output) -> Result<u8, Error> {
     arguments.signer.announce(client, output).await?;
-    if paging::print(client, arguments.signer.results(), arguments.limit, output).await?.is_some() {
+    if paging::print(client, arguments.signer.results(), output.row_limit(arguments.limit, 100), output)
+        .await?
+        .is_some()
+    {
         output.note("there may be more: --limit 0 shows all");
     }
     Ok(0)

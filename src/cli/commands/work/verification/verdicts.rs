@@ -22,9 +22,9 @@ pub struct VerdictsArguments {
     /// Wait for the job and for its requested verifications
     #[arg(long)]
     wait: bool,
-    /// Maximum number of listed results; 0 for all
-    #[arg(long, default_value_t = 100)]
-    limit: u64,
+    /// Maximum number of listed results; 0 for all [default: 100 in a table, else all]
+    #[arg(long)]
+    limit: Option<u64>,
 }
 
 impl Page for ContradictionList {
@@ -139,7 +139,14 @@ pub async fn of_job(
         output.note(&format!("{} task(s) were cancelled, and have no verdict", status.counts.cancelled));
     }
     if (is_contradicted || output.is_for_programs())
-        && paging::print(client, calls::list_contradictions(job), arguments.limit, output).await?.is_some()
+        && paging::print(
+            client,
+            calls::list_contradictions(job),
+            output.row_limit(arguments.limit, 100),
+            output,
+        )
+        .await?
+        .is_some()
     {
         output.note("there may be more: --limit 0 shows all");
     }

@@ -83,7 +83,7 @@ impl Landing {
                 if is_as_sent && std::fs::remove_dir(&place).is_err() {
                     // It has files that were not sent, and must not look newer than the results.
                     drop(File::open(&place).and_then(|directory| directory.set_modified(facts.modified()?)));
-                    state.removed.get_or_insert_default().insert(path, false);
+                    state.unremoved.insert(path);
                 }
                 continue;
             }

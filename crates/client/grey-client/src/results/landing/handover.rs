@@ -16,6 +16,7 @@ pub struct Handover {
     pub(super) begun: SystemTime,
     pub(super) originals: Originals,
     pub(super) spares_rebuildable: bool,
+    pub(super) is_unnamed: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -26,6 +27,8 @@ struct Stored {
     ignored: Vec<String>,
     has_project: bool,
     spares_rebuildable: bool,
+    #[serde(default)]
+    is_unnamed: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -49,18 +52,18 @@ fn decode(name: &str) -> Option<PathBuf> {
 }
 
 impl From<Handover> for Stored {
-    fn from(Handover { begun, originals, spares_rebuildable }: Handover) -> Stored {
+    fn from(Handover { begun, originals, spares_rebuildable, is_unnamed }: Handover) -> Stored {
         let Originals { sent, sent_elsewhere, ignored, has_project } = originals;
         let [sent, sent_elsewhere] = [sent, sent_elsewhere]
             .map(|all| Vec::from_iter(all.into_iter().map(|(path, content)| Entry(encode(&path), content))));
         let ignored = ignored.iter().map(|path| encode(path)).collect();
-        Stored { begun, sent, sent_elsewhere, ignored, has_project, spares_rebuildable }
+        Stored { begun, sent, sent_elsewhere, ignored, has_project, spares_rebuildable, is_unnamed }
     }
 }
 
 impl From<Stored> for Handover {
     fn from(
-        Stored { begun, sent, sent_elsewhere, ignored, has_project, spares_rebuildable }: Stored,
+        Stored { begun, sent, sent_elsewhere, ignored, has_project, spares_rebuildable, is_unnamed }: Stored,
     ) -> Handover {
         let [sent, sent_elsewhere] = [sent, sent_elsewhere].map(|all| {
             BTreeMap::from_iter(
@@ -72,6 +75,7 @@ impl From<Stored> for Handover {
             begun,
             originals: Originals { sent, sent_elsewhere, ignored, has_project },
             spares_rebuildable,
+            is_unnamed,
         }
     }
 }

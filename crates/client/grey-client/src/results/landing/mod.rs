@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime};
 use action::{Action, Local, Versions, content_of};
 use grey_directory::PrivatePaths;
 pub use grey_files::KEPT;
-use grey_files::{GIT_IGNORE, Stamp, is_rebuildable, portable};
+use grey_files::{GIT_IGNORE, KEPT_HOME, KEPT_OUTSIDE, Stamp, is_rebuildable, portable};
 use grey_inputs::{Originals, PathContent};
 use grey_proof::Digest;
 pub use handover::{Handover, StoredContent};
@@ -37,6 +37,8 @@ use crate::system::make_private;
 const FROM_TASK: &str = "from-task";
 const REPLACED: &str = "replaced";
 const REMOVED: &str = "removed";
+/// The same for the results of an earlier run that no longer fit the present ones.
+const OUTDATED: &str = "outdated";
 
 /// The most open directories that are remembered. A job can have one for each of a million tasks.
 const MAX_OPEN_WAYS: usize = 1 << 16;
@@ -66,6 +68,8 @@ struct State {
     /// The time of the submission, if an earlier command has made it.
     submitted: Option<SystemTime>,
     spares_rebuildable: bool,
+    /// Whether no option has named the directory.
+    is_unnamed: bool,
     is_temporary: bool,
     history: Option<History>,
     /// The cluster from which the files come, if this command knows it.
@@ -75,15 +79,20 @@ struct State {
     kept: Option<PathBuf>,
     conflicts: BTreeSet<PathBuf>,
     displaced: BTreeSet<PathBuf>,
+    outdated: BTreeSet<PathBuf>,
     /// The times of the entries that do not get [`Landing::file_time`].
     times: BTreeMap<PathBuf, SystemTime>,
     /// The files that the task has removed, each with whether it was moved. `None` if no removal was applied.
     removed: Option<BTreeMap<PathBuf, bool>>,
+    /// The directories that the task has removed, and that have files which it did not get.
+    unremoved: BTreeSet<PathBuf>,
     /// The outputs that only their owner may use.
     private: PrivatePaths,
     /// The files that contain the path of an attempt's directory.
     with_worker_paths: BTreeSet<PathBuf>,
     spared: BTreeSet<PathBuf>,
+    /// The files that tasks have written to their homes, or beside their working directories.
+    strays: BTreeSet<PathBuf>,
     /// The entries that have arrived, if the fetch updates an earlier one.
     arrived: Option<BTreeMap<PathBuf, PathContent>>,
 }
@@ -99,8 +108,11 @@ impl Landing {
     }
 
     /// The directory of an earlier command, as [`Landing::handover`] has described it.
-    pub fn continued(top: &Path, Handover { begun, originals, spares_rebuildable }: Handover) -> Landing {
-        let state = Mutex::new(State { originals, spares_rebuildable, ..State::default() });
+    pub fn continued(
+        top: &Path,
+        Handover { begun, originals, spares_rebuildable, is_unnamed }: Handover,
+    ) -> Landing {
+        let state = Mutex::new(State { originals, spares_rebuildable, is_unnamed, ..State::default() });
         Landing { top: top.to_owned(), begun, state }
     }
 
@@ -110,7 +122,30 @@ impl Landing {
             begun: self.begun,
             originals: state.originals.clone(),
             spares_rebuildable: state.spares_rebuildable,
+            is_unnamed: state.is_unnamed,
         }
+    }
+
+    /// The project, or else the current directory, of a command without `--results`.
+    pub fn unnamed(top: &Path) -> Landing {
+        Landing { state: Mutex::new(State { is_unnamed: true, ..State::default() }), ..Landing::new(top) }
+    }
+
+    pub fn is_unnamed(&self) -> bool {
+        self.state().is_unnamed
+    }
+
+    /// Whether the user's own command has run in this project, and returns all of its changes.
+    pub fn stands_for_shell(&self) -> bool {
+        let state = self.state();
+        state.originals.has_project && state.spares_rebuildable
+    }
+
+    /// Creates the directory for the versions that several tasks have of one path, and returns its relative path.
+    pub fn for_conflicts(&self) -> Result<PathBuf, Error> {
+        self.create_directory(Path::new(""))?;
+        let place = self.kept_path(&mut self.state(), FROM_TASK, Path::new(""))?;
+        Ok(place.strip_prefix(&self.top).unwrap_or(&place).iter().collect())
     }
 
     /// A directory that this command removes again.
@@ -151,7 +186,7 @@ impl Landing {
 
     /// Whether a different file was sent from this path that is the user's own, and not the result of an earlier fetch.
     pub fn is_other_original(&self, path: &Path, digest: &str) -> bool {
-        let State { originals, history, .. } = &mut *self.state();
+        let State { originals, history, is_unnamed: false, .. } = &mut *self.state() else { return false };
         let found = originals.sent.get(path).or(originals.sent_elsewhere.get(path));
         let Some(sent @ PathContent::File { digest: sent_digest, .. }) = found else { return false };
         if history.is_none() {
@@ -225,6 +260,11 @@ impl Landing {
     ) -> Result<(), Error> {
         let (state, local) = (&mut *self.state(), self.top.join(path));
         state.note_arrival(path, incoming);
+        if is_stray(path) && state.strays.insert(path.to_owned()) && path.starts_with(KEPT) {
+            self.way(state, Path::new(KEPT))?;
+            let all = self.top.join(KEPT);
+            create_ignored_directory(&all).map_err(failed("create", &all))?;
+        }
         let (action, replaced) = match self.way(state, directory_of(path))? {
             Way::Open => self.judge(state, path, incoming)?,
             Way::Blocked => (Action::Conflict, None),
@@ -270,9 +310,17 @@ impl Landing {
         };
         let submitted = state.submitted.unwrap_or(self.begun);
         let is_new = facts.as_ref().is_some_and(|facts| Stamp::of(facts).has_changed_since(submitted));
-        let is_like_shell = state.originals.has_project && state.spares_rebuildable;
+        let is_like_shell = (state.originals.has_project || state.is_unnamed) && state.spares_rebuildable;
         let action = Versions { local, sent, incoming, is_new, is_like_shell }
             .action(|local| state.history.as_mut().is_some_and(|history| history.has(path, local)));
+        // Outside of a project, no repository has the earlier version of an input.
+        let is_only_copy =
+            state.is_unnamed && !state.originals.has_project && sent.is_some_and(|sent| sent != incoming);
+        let action = if action == Action::Write && is_only_copy && content.as_ref() == sent {
+            Action::Displace
+        } else {
+            action
+        };
         // A file that the user has written, or that the task has only continued, remains the user's work.
         let is_own =
             sent.is_none() && content.as_ref() != Some(incoming) && *incoming != PathContent::Directory;
@@ -374,14 +422,24 @@ fn replace_by_directory(path: &Path, removes_file: bool) -> io::Result<()> {
     }
 }
 
-fn new_kept_directory(all: &Path) -> io::Result<PathBuf> {
+/// Whether a task has written a file outside of its working directory.
+fn is_stray(path: &Path) -> bool {
+    let mut names = path.iter().skip_while(|name| *name != KEPT).skip(1);
+    names.next().is_some_and(|side| side == KEPT_HOME || side == KEPT_OUTSIDE)
+}
+
+fn create_ignored_directory(all: &Path) -> io::Result<()> {
     replace_by_directory(all, false)?;
     // Under its new name, an ignored file would otherwise become a part of the project.
     match std::fs::File::create_new(all.join(GIT_IGNORE)) {
-        Ok(mut rules) => io::Write::write_all(&mut rules, b"*\n")?,
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-        Err(error) => return Err(error),
+        Ok(mut rules) => io::Write::write_all(&mut rules, b"*\n"),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+        Err(error) => Err(error),
     }
+}
+
+fn new_kept_directory(all: &Path) -> io::Result<PathBuf> {
+    create_ignored_directory(all)?;
     let mut number = 0_u64;
     loop {
         number += 1;

@@ -1,13 +1,11 @@
 //! Tells the user where a fetch has differed from simply writing the results.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 
-use grey_files::Stamp;
-use grey_inputs::{Originals, PathContent};
+use grey_inputs::PathContent;
 
-use super::{FROM_TASK, KEPT, Landing, REMOVED, REPLACED};
+use super::{FROM_TASK, Landing, OUTDATED, REMOVED, REPLACED};
 use crate::error::{Error, RUN_FAILED};
 use crate::{NoticeKind, Reporter, harmless};
 
@@ -15,8 +13,6 @@ use crate::{NoticeKind, Reporter, harmless};
 pub const CONFLICT: &str = "results_conflict";
 /// The number of paths that a message names.
 const NAMED: usize = 3;
-/// The search for other files ends after this many of them.
-const MAX_OTHERS: usize = 1_000;
 
 pub fn listed<'a>(paths: impl IntoIterator<Item = &'a PathBuf, IntoIter: ExactSizeIterator>) -> String {
     let paths = paths.into_iter();
@@ -73,8 +69,28 @@ impl Landing {
                 "your own caches and environments stay as they are unless you name them: {names}"
             ));
         }
-        if fetched.is_ok() && !state.originals.has_project && state.arrived.is_none() {
-            self.note_other_files(&state.originals, reporter);
+        if !state.unremoved.is_empty() {
+            let text = format!(
+                "the task has removed {}; your files there that it did not get stay",
+                listed(&state.unremoved)
+            );
+            reporter.notify(NoticeKind::FilesMoved, &text);
+        }
+        if !state.strays.is_empty() {
+            let text = format!(
+                "the files that were written to `~` or `..` are in {}: {}",
+                self.top.display(),
+                listed(&state.strays)
+            );
+            reporter.notify(NoticeKind::FilesMoved, &text);
+        }
+        if !state.outdated.is_empty() {
+            let text = format!(
+                "results of an earlier run have moved to {}: {}",
+                kept.join(OUTDATED).display(),
+                listed(&state.outdated)
+            );
+            reporter.notify(NoticeKind::FilesMoved, &text);
         }
         if state.conflicts.is_empty() {
             return fetched;
@@ -113,73 +129,4 @@ impl Landing {
             kept.display()
         )))
     }
-
-    /// Notes the files in these directories that are neither results nor inputs.
-    pub fn note_foreign_files(
-        &self,
-        directories: Vec<PathBuf>,
-        is_known: impl Fn(&Path) -> bool,
-        reporter: &dyn Reporter,
-    ) {
-        self.note_files(
-            &older_files(&self.top, directories, self.begun, &self.state().originals, is_known),
-            reporter,
-        );
-    }
-
-    /// In the directory in which the user works, other files are no surprise.
-    fn note_other_files(&self, originals: &Originals, reporter: &dyn Reporter) {
-        let real = self.top.canonicalize().unwrap_or_default();
-        if std::env::current_dir().and_then(|own| own.canonicalize()).is_ok_and(|own| own.starts_with(real)) {
-            return;
-        }
-        self.note_files(
-            &older_files(&self.top, vec![PathBuf::new()], self.begun, originals, |_| false),
-            reporter,
-        );
-    }
-
-    fn note_files(&self, others: &BTreeSet<PathBuf>, reporter: &dyn Reporter) {
-        if !others.is_empty() {
-            let least = if others.len() < MAX_OTHERS { "" } else { "at least " };
-            reporter.notify(
-                NoticeKind::ResultOutdated,
-                &format!(
-                    "{} also has {least}{} file(s) of an earlier run or from elsewhere: {}",
-                    self.top.display(),
-                    others.len(),
-                    listed(others)
-                ),
-            );
-        }
-    }
-}
-
-/// The files below directories of `top` that were last written before a time, and are neither known nor inputs.
-fn older_files(
-    top: &Path,
-    mut waiting: Vec<PathBuf>,
-    time: SystemTime,
-    originals: &Originals,
-    is_known: impl Fn(&Path) -> bool,
-) -> BTreeSet<PathBuf> {
-    let mut found = BTreeSet::new();
-    while let Some(directory) = waiting.pop() {
-        for entry in std::fs::read_dir(top.join(&directory)).into_iter().flatten().flatten() {
-            let path = directory.join(entry.file_name());
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                waiting.extend(Some(path).filter(|path| path != Path::new(KEPT)));
-            } else if !is_known(&path)
-                && entry.metadata().is_ok_and(|facts| Stamp::of(&facts).was_modified_before(time))
-                && !originals.sent.contains_key(&path)
-                && !originals.sent_elsewhere.contains_key(&path)
-            {
-                found.insert(path);
-            }
-            if found.len() == MAX_OTHERS {
-                return found;
-            }
-        }
-    }
-    found
 }

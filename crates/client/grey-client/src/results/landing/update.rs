@@ -10,8 +10,9 @@ use grey_inputs::PathContent;
 use grey_proof::{Digest, StreamDigest};
 
 use super::action::content_of;
-use super::{Landing, State, failed};
+use super::{Landing, OUTDATED, State, failed};
 use crate::error::Error;
+use crate::results::local_files::directory_of;
 use crate::system::is_executable;
 
 const PIECE_BYTES: u64 = 1 << 20;
@@ -90,13 +91,59 @@ impl Landing {
             }
             std::fs::remove_file(&place).map_err(failed("remove", &place))?;
         }
-        for above in path.ancestors().skip(usize::from(!is_directory)) {
+        self.remove_empty(state, if is_directory { path } else { directory_of(path) });
+        Ok(!is_directory)
+    }
+
+    /// Moves a file of an earlier fetch to `grey-kept`, unless it is an input of this command.
+    pub fn set_aside(&self, path: &Path) -> Result<(), Error> {
+        let state = &mut *self.state();
+        let is_input =
+            state.originals.sent.contains_key(path) || state.originals.sent_elsewhere.contains_key(path);
+        let Some(facts) = self.facts(path).filter(|_| !is_input) else { return Ok(()) };
+        if facts.is_dir() {
+            self.remove_empty(state, path);
+            return Ok(());
+        }
+        let place = self.top.join(path);
+        std::fs::rename(&place, self.kept_path(state, OUTDATED, path)?).map_err(failed("move", &place))?;
+        state.outdated.insert(path.to_owned());
+        self.remove_empty(state, directory_of(path));
+        Ok(())
+    }
+
+    /// Sets the files aside that an earlier fetch has left in a directory which a task has returned as a whole.
+    pub fn set_aside_earlier_files(&self, directory: &Path) -> Result<(), Error> {
+        let arrived = BTreeMap::from_iter(self.arrived_below(directory));
+        if arrived.is_empty() || !self.is_plain_directory(directory) {
+            return Ok(());
+        }
+        let mut waiting = vec![directory.to_owned()];
+        while let Some(directory) = waiting.pop() {
+            for entry in std::fs::read_dir(self.top.join(&directory)).into_iter().flatten().flatten() {
+                let path = directory.join(entry.file_name());
+                let Ok(facts) = entry.metadata() else { continue };
+                if facts.is_dir() {
+                    waiting.push(path);
+                } else if !arrived.contains_key(&path)
+                    && let Some(content) = content_of(&entry.path(), &facts)
+                    && self.state().history.as_mut().is_some_and(|history| history.has(&path, &content))
+                {
+                    self.set_aside(&path)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a directory and those above it while they are empty, and no results.
+    fn remove_empty(&self, state: &mut State, directory: &Path) {
+        for above in directory.ancestors() {
             let is_result = state.arrived.as_ref().is_none_or(|arrived| arrived.contains_key(above));
             if is_result || std::fs::remove_dir(self.top.join(above)).is_err() {
                 break;
             }
             state.ways.remove(above);
         }
-        Ok(!is_directory)
     }
 }

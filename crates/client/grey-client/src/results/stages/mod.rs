@@ -2,7 +2,6 @@
 //!
 //! The lists of tasks have the digests of all files, so an unchanged task costs no request.
 
-pub mod layout;
 mod plan;
 mod record;
 
@@ -10,17 +9,20 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use grey_api::items::columns_of;
+use grey_api::stage_layout::stage_directory;
 use grey_api::{Client, TaskStatus};
 use grey_inputs::PathContent;
-use layout::stage_directory;
 use plan::{Download, Plan, Task};
 use record::{Entry, Record};
 
 use super::destination::Destination;
 use super::expired::Expired;
 use super::landing::{Landing, listed};
+use super::layout::Remembered;
 use super::messages::Messages;
 use super::task_results::{count_of_files, every_task, save_outputs};
+use crate::connection::names::Selection;
 use crate::error::Error;
 use crate::{NoticeKind, Reporter, harmless};
 
@@ -31,36 +33,45 @@ const CONCURRENT_TASKS: usize = 8;
 #[derive(Clone, Copy)]
 pub struct Pipeline<'a> {
     pub name: &'a str,
-    pub task_file: Option<&'a Path>,
+    /// The key of its task file.
+    pub task_file: Option<&'a str>,
     /// Whether the job is no rerun of only some tasks, if that is known. A stored job may lack the mark of a rerun.
     pub has_all_tasks: Option<bool>,
     /// Whether local files are read although their stamps are known.
     pub rehashes: bool,
+    pub remembered: &'a Remembered,
 }
 
 /// Saves the files of the successful tasks of a job for which `is_wanted` holds.
 pub async fn save_stages(
     client: &Client,
-    (job, pipeline): (&str, Pipeline<'_>),
+    (selection, pipeline): (&Selection, Pipeline<'_>),
     to: &Destination,
     reporter: &dyn Reporter,
     mut is_wanted: impl FnMut(&TaskStatus) -> bool,
 ) -> Result<(), Error> {
     let (mut stages, mut wanted) = (BTreeMap::<String, Vec<Task>>::new(), BTreeSet::new());
     let (messages, mut files, mut left_out) = (Messages::default(), 0, 0_u64);
+    let mut unfinished = 0_u64;
     let mut has_succeeded = true;
-    every_task(client, job, None, async |task| {
+    let mut signatures = BTreeMap::new();
+    let job = &selection.job;
+    every_task(client, selection, None, async |task| {
         let (stage, is_wanted) = (stage_directory(&task.name), is_wanted(&task));
         let is_fetched = is_wanted && task.state == "completed";
         has_succeeded &= task.state == "completed";
         wanted.extend(is_wanted.then(|| stage.clone()));
+        if !signatures.contains_key(&stage) {
+            let has_rows = task.item.as_deref().and_then(columns_of).is_some();
+            signatures.insert(stage.clone(), pipeline.remembered.signature_of_grid(&task.name, has_rows));
+        }
         match task.kept.as_deref().or(task.result.as_ref()) {
             Some(result) if is_fetched => {
                 messages.add(result, reporter);
                 files += count_of_files(result);
             }
-            Some(result) if is_wanted && count_of_files(result) > 0 => left_out += 1,
-            _ if is_wanted && task.awaits_files => left_out += 1,
+            _ if is_wanted && !task.ended() => unfinished += 1,
+            _ if is_wanted && !is_fetched => left_out += 1,
             _ => {}
         }
         let (index, result) = (task.index.unwrap_or(0), task.result.filter(|_| is_fetched));
@@ -68,6 +79,7 @@ pub async fn save_stages(
             id: task.id,
             item: task.item,
             index,
+            is_wanted,
             is_fetched,
             result,
         });
@@ -76,7 +88,7 @@ pub async fn save_stages(
     .await?;
     client.outlast_restarts();
     stages.retain(|stage, _| wanted.contains(stage));
-    let mut update = Update::plan(stages, pipeline, has_succeeded, to)?;
+    let mut update = Update::plan((stages, &signatures), pipeline, has_succeeded, to)?;
     for (stage, plan) in &update.plans {
         if let Some(why) = &plan.newly_apart {
             reporter.notify(
@@ -85,15 +97,22 @@ pub async fn save_stages(
             );
         }
     }
+    update.retire_rows()?;
     let fetched = update.download(client, to).await?;
     reporter.note(&match (files, left_out) {
         (0, 0) => format!("there are no output files for {to}; `grey logs {job}` has what the tasks printed"),
         _ => format!("{files} output file(s) in {to}: {fetched} fetched, {} unchanged", files - fetched),
     });
+    if unfinished > 0 {
+        reporter.notify(
+            NoticeKind::ResultIncomplete,
+            &format!("{unfinished} task(s) have not finished, so their files are missing"),
+        );
+    }
     if left_out > 0 {
         reporter.notify(NoticeKind::ResultIncomplete, &format!(
-            "the files of {left_out} failed or cancelled task(s) were not fetched; `grey job result {job} --results DIR` \
-             fetches those of every task"
+            "the files of {left_out} failed or cancelled task(s) were not fetched; `grey job result {job} \
+             --by-task --results DIR` fetches those of every task"
         ));
     }
     update.finish(reporter)
@@ -108,7 +127,7 @@ struct Update<'a> {
 
 impl<'a> Update<'a> {
     fn plan(
-        mut stages: BTreeMap<String, Vec<Task>>,
+        (mut stages, signatures): (BTreeMap<String, Vec<Task>>, &BTreeMap<String, Option<&str>>),
         pipeline: Pipeline<'_>,
         has_succeeded: bool,
         to: &'a Destination,
@@ -132,10 +151,26 @@ impl<'a> Update<'a> {
             if is_unknown && pipeline.has_all_tasks == Some(false) {
                 (earlier.is_apart, earlier.tasks) = (true, tasks.len() + 1);
             }
-            let plan = Plan::of((&stage, tasks), earlier, (has_all_tasks, has_succeeded), landing);
+            let plan = Plan::of(
+                (&stage, tasks, signatures.get(&stage).copied().flatten()),
+                earlier,
+                (has_all_tasks, has_succeeded),
+                landing,
+            );
             (stage, plan)
         });
         Ok(Update { landing, plans: plans.collect(), record, removed: BTreeSet::new() })
+    }
+
+    fn retire_rows(&self) -> Result<(), Error> {
+        let Some(landing) = self.landing else { return Ok(()) };
+        let of_others = self.record.paths_of_others();
+        let retired: BTreeSet<_> = self.plans.values().flat_map(|plan| &plan.retired).collect();
+        // A directory comes after its entries.
+        for path in retired.into_iter().rev().filter(|path| !of_others.contains(*path)) {
+            landing.set_aside(path)?;
+        }
+        Ok(())
     }
 
     fn save_record(&mut self) {
@@ -208,12 +243,8 @@ impl<'a> Update<'a> {
                 &format!("removed {count} file(s) that are no longer results: {names}"),
             );
         }
-        let kept = self.plans.values().flat_map(|plan| &plan.kept);
-        let earlier: BTreeSet<_> = kept
-            .clone()
-            .filter(|entry| entry.content != PathContent::Directory)
-            .map(|entry| &entry.path)
-            .collect();
+        let mut earlier: BTreeSet<_> = self.plans.values().flat_map(|plan| &plan.stale).collect();
+        earlier.retain(|path| landing.top().join(path).symlink_metadata().is_ok());
         if !earlier.is_empty() {
             reporter.notify(
                 NoticeKind::ResultOutdated,
@@ -225,13 +256,6 @@ impl<'a> Update<'a> {
                 ),
             );
         }
-        let entries = self.plans.values().flat_map(|plan| &plan.record.entries).chain(kept);
-        let known: HashSet<&Path> = entries.map(|entry| entry.path.as_path()).collect();
-        landing.note_foreign_files(
-            self.plans.keys().map(PathBuf::from).collect(),
-            |path| known.contains(path),
-            reporter,
-        );
         Ok(())
     }
 }

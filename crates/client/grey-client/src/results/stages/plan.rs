@@ -1,21 +1,23 @@
 //! Decides for one stage where its files go, which of them have to be fetched, and which earlier ones are outdated.
 
 use std::collections::{BTreeSet, HashMap};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use grey_api::{FileStatus, TaskResult};
 use grey_inputs::PathContent;
 use grey_proof::DIRECTORY_MARK;
 
-use super::layout::{first_clash, item_directories, task_keys};
 use super::record::{Entry, StageRecord};
 use crate::results::landing::Landing;
 use crate::results::task_results::relative;
+use grey_api::stage_layout::{first_clash, item_directories, task_keys};
 
 pub(super) struct Task {
     pub(super) id: String,
     pub(super) item: Option<String>,
     pub(super) index: u32,
+    /// Whether the user has asked for it.
+    pub(super) is_wanted: bool,
     /// Whether it has succeeded, and the user has asked for it.
     pub(super) is_fetched: bool,
     /// Its result, if it is fetched.
@@ -38,6 +40,12 @@ pub(super) struct Plan {
     pub(super) outdated: Vec<Entry>,
     /// Earlier entries of tasks for which this job has no result.
     pub(super) kept: Vec<Entry>,
+    /// Those of them that are not of tasks which the user has left out.
+    pub(super) stale: Vec<PathBuf>,
+    /// The entries of rows that a grid no longer has, and that its present command or inputs would not give.
+    pub(super) retired: Vec<PathBuf>,
+    /// The signature of a grid's rows.
+    signature: Option<String>,
     /// The reason why tasks that shared a directory in the earlier fetch get one each.
     pub(super) newly_apart: Option<String>,
     /// Whether an earlier fetch of these tasks is known.
@@ -52,14 +60,31 @@ fn entry_of(directory: &str, owner: &str, file: &FileStatus) -> Option<Entry> {
         path.pop();
         content = PathContent::Directory;
     }
-    Some(Entry { path, owner: owner.to_owned(), content, stamp: None })
+    Some(Entry { path, owner: owner.to_owned(), content, stamp: None, signature: None })
+}
+
+/// Takes the entries of the rows that a grid no longer has. Returns those that stay, and the paths of the others.
+fn former_rows(
+    entries: &mut Vec<Entry>,
+    present: &BTreeSet<&str>,
+    signature: Option<&str>,
+) -> (Vec<Entry>, Vec<PathBuf>) {
+    let is_former = |entry: &mut Entry| {
+        (signature.is_some() || entry.signature.is_some()) && !present.contains(entry.owner.as_str())
+    };
+    let known = signature.filter(|signature| !signature.is_empty());
+    let (staying, retired): (Vec<_>, Vec<_>) = entries
+        .extract_if(.., is_former)
+        .partition(|entry| known.is_some() && entry.signature.as_deref() == known);
+    (staying, retired.into_iter().map(|entry| entry.path).collect())
 }
 
 impl Plan {
-    /// With `has_all_tasks`, the job is known to be no rerun. Object storage has no `landing`.
+    /// With `has_all_tasks`, the job is known to be no rerun. Only a grid has a `signature`, and object storage has no
+    /// `landing`.
     pub(super) fn of(
-        (stage, tasks): (&str, Vec<Task>),
-        earlier: StageRecord,
+        (stage, tasks, signature): (&str, Vec<Task>, Option<&str>),
+        mut earlier: StageRecord,
         (has_all_tasks, has_succeeded): (bool, bool),
         landing: Option<&Landing>,
     ) -> Plan {
@@ -75,10 +100,19 @@ impl Plan {
         let keyed = || keys.iter().map(String::as_str).zip(&tasks);
         let fetched: BTreeSet<&str> =
             keyed().filter(|(_, task)| task.is_fetched).map(|(key, _)| key).collect();
-        let (outdated, kept): (Vec<_>, Vec<_>) = earlier
+        let present = BTreeSet::from_iter(keys.iter().map(String::as_str));
+        let (staying, retired) = former_rows(&mut earlier.entries, &present, signature);
+        let (outdated, mut kept): (Vec<_>, Vec<_>) = earlier
             .entries
             .into_iter()
             .partition(|entry| is_complete || fetched.contains(entry.owner.as_str()));
+        let unwanted: BTreeSet<&str> =
+            keyed().filter(|(_, task)| !task.is_wanted).map(|(key, _)| key).collect();
+        let is_stale = |entry: &&Entry| {
+            entry.content != PathContent::Directory && !unwanted.contains(entry.owner.as_str())
+        };
+        let stale = kept.iter().filter(is_stale).map(|entry| entry.path.clone()).collect();
+        kept.extend(staying);
         let owners: BTreeSet<&str> =
             keys.iter().chain(kept.iter().map(|entry| &entry.owner)).map(String::as_str).collect();
 
@@ -91,7 +125,9 @@ impl Plan {
                 Some((entry.owner.as_str(), String::from_utf8_lossy(&path).into_owned()))
             });
         // The missing tasks may be those that clash, and an archive does not list its paths.
-        let why_apart = if owners.len() < 2 {
+        let why_apart = if signature.is_some() {
+            Some("it is a grid".to_owned())
+        } else if owners.len() < 2 {
             None
         } else if results().any(|(_, result)| result.directory.is_some()) {
             Some("one result is stored as a whole directory".to_owned())
@@ -111,7 +147,12 @@ impl Plan {
             ..StageRecord::default()
         };
         let (mut plan, mut by_owner) = (
-            Plan { record, has_earlier: !outdated.is_empty(), ..Plan::default() },
+            Plan {
+                record,
+                has_earlier: !outdated.is_empty(),
+                signature: signature.map(str::to_owned),
+                ..Plan::default()
+            },
             HashMap::<String, Vec<Entry>>::new(),
         );
         outdated.into_iter().for_each(|entry| by_owner.entry(entry.owner.clone()).or_default().push(entry));
@@ -126,7 +167,10 @@ impl Plan {
             plan.add(Download { owner, directory, result }, (entries, archive), landing);
         }
         plan.outdated.extend(by_owner.into_values().flatten());
-        Plan { kept, newly_apart, ..plan }
+        for entry in &mut plan.record.entries {
+            entry.signature.clone_from(&plan.signature);
+        }
+        Plan { kept, stale, retired, newly_apart, ..plan }
     }
 
     /// Adds a result. `earlier` and `archive` describe the last result of its task.
@@ -168,7 +212,13 @@ impl Plan {
     pub(super) fn add_archives(&mut self, landing: &Landing) {
         for Download { owner, directory, result } in &self.downloads {
             let Some(whole) = &result.directory else { continue };
-            let entry = |(path, content)| Entry { path, owner: owner.clone(), content, stamp: None };
+            let entry = |(path, content)| Entry {
+                path,
+                owner: owner.clone(),
+                content,
+                stamp: None,
+                signature: self.signature.clone(),
+            };
             self.record.entries.extend(landing.arrived_below(Path::new(directory)).into_iter().map(entry));
             self.record.archives.insert(owner.clone(), (directory.clone(), whole.digest.clone()));
         }

@@ -28,6 +28,9 @@ pub(super) struct Entry {
     pub(super) content: PathContent,
     /// While the file has this stamp, it need not be read.
     pub(super) stamp: Option<Digest>,
+    /// For a row of a grid: the signature of its command and inputs.
+    #[serde(default)]
+    pub(super) signature: Option<String>,
 }
 
 /// Stores each byte of a path as a character, because JSON has only UTF-8.
@@ -85,7 +88,7 @@ fn read(path: Option<&Path>) -> Vec<u8> {
 
 impl Record {
     /// A pipeline is a task file with a name. Where the file is unknown, the name has to be unique.
-    pub(super) fn open(directory: Option<&Path>, name: &str, task_file: Option<&Path>) -> Record {
+    pub(super) fn open(directory: Option<&Path>, name: &str, task_file: Option<&str>) -> Record {
         let path =
             directory.and_then(|directory| {
                 let folder = cache_directory()?.join("stages");
@@ -95,7 +98,7 @@ impl Record {
                     Digest::of(directory.canonicalize().ok()?.as_os_str().as_encoded_bytes()).to_string(),
                 ))
             });
-        let task_file = task_file.and_then(|file| Some(file.canonicalize().ok()?.display().to_string()));
+        let task_file = task_file.map(str::to_owned);
         let bytes = read(path.as_deref());
         let mut others: Vec<Pipeline> = serde_json::from_slice(&bytes).unwrap_or_default();
         let is_unique = !name.is_empty() && others.iter().filter(|other| other.name == name).count() == 1;

@@ -16,10 +16,7 @@ const MAX_SEARCHED_TASKS: usize = 1_000;
 const OF_HOME: [&str; 4] = [".cache", ".config", ".git", ".local"];
 /// The words by which programs create directories.
 const CREATING_WORDS: [&str; 4] = ["mkdir", "makedirs", "mkpath", "copytree"];
-
-fn has_project(task: &TaskRequest) -> bool {
-    task.directories.iter().any(|directory| directory.path.is_empty())
-}
+const BUILD_PROGRAMS: [&str; 5] = ["make", "gmake", "cmake", "ninja", "snakemake"];
 
 impl Builder<'_> {
     /// The entries beside a cached task that gets only its inputs, if they belong to a project.
@@ -27,7 +24,7 @@ impl Builder<'_> {
         let is_watched = task.cache.as_deref().is_some_and(|policy| !matches!(policy, "off" | "always"));
         let Some(defaults) = self.project_defaults else { return Vec::new() };
         if !is_watched
-            || has_project(task)
+            || task.has_project()
             || task.workdir.is_some()
             || self.positions.len() >= MAX_SEARCHED_TASKS
         {
@@ -78,19 +75,28 @@ impl Builder<'_> {
             patterns.filter_map(|pattern| Some(pattern.trim_end_matches('/').split_once('/')?.0)),
         );
         // A command in a project has the directories that its shell has.
-        if firsts.is_empty() || (kind == Kind::Command && has_project(task)) {
+        if firsts.is_empty() || (kind == Kind::Command && task.has_project()) {
             return false;
         }
         let top = inputs.project_of(task).map_or_else(|| self.directory.to_owned(), |(project, _)| project);
-        let is_here = has_project(task) && firsts.iter().any(|first| top.join(first).is_dir());
-        // `mkdir` without `-p` would fail.
-        is_here || !creates_directories(task, inputs)
+        let is_here = firsts.iter().any(|first| top.join(first).is_dir());
+        // `mkdir` without `-p` would fail, and `cp -r` would copy into the directory.
+        let is_argument =
+            task.command.iter().flat_map(|word| word.split(' ')).any(|word| firsts.contains(&word));
+        is_here || !(is_argument || mentions_any(task, inputs, &CREATING_WORDS))
     }
 }
 
-/// Whether a command, or a script that it names, seems to create directories by itself.
-fn creates_directories(task: &TaskRequest, inputs: &Inputs) -> bool {
-    let words = BTreeSet::from(CREATING_WORDS);
+/// Nobody watches a task with `cache = "always"`, so its command has to tell whether it uses its build files.
+pub(super) fn settle_time_order(task: &mut TaskRequest, inputs: &Inputs) {
+    if task.cache.as_deref() == Some("always") && !mentions_any(task, inputs, &BUILD_PROGRAMS) {
+        task.time_order.iter_mut().for_each(|order| order.has_build_file = false);
+    }
+}
+
+/// Whether a command, or a script that it names, has one of these words.
+fn mentions_any(task: &TaskRequest, inputs: &Inputs, words: &[&str]) -> bool {
+    let words = BTreeSet::from_iter(words.iter().copied());
     let line = task.command.join(" ");
     !mentions::in_text(line.as_bytes(), &words).is_empty()
         || inputs.scripts_of(task).iter().any(|(_, script)| !mentions::in_file(script, &words).is_empty())

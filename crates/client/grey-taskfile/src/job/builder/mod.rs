@@ -14,8 +14,8 @@ use grey_document::syntax::Format;
 use grey_inputs::{Error, Image, Inputs};
 use grey_io::pattern::Pattern;
 use grey_io::suggest::closest_match;
-use grey_proof::DIRECTORY_MARK;
-use grey_request::{Calendar, amount, check_job, names_index};
+use grey_proof::{DIRECTORY_MARK, Digest};
+use grey_request::{Calendar, amount, check_job, names_index, quote_placeholders};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -162,6 +162,10 @@ pub struct Prepared {
     pub schedule: Option<ScheduleSettings>,
     /// Whether results arrive under the names of stages.
     pub results_by_stage: bool,
+    /// The stages whose items are the rows of a grid, each with a digest of all else that decides their results.
+    pub grids: BTreeMap<String, Option<Digest>>,
+    /// The real path of the task file.
+    pub file: Option<PathBuf>,
     /// For each task of the request.
     pub facts: Vec<TaskFacts>,
     /// False if the project has `like_shell = false`.
@@ -212,6 +216,8 @@ pub(super) struct Builder<'a> {
     awaited: BTreeMap<String, BTreeSet<String>>,
     /// Whether any stage takes files with `to = "."`.
     has_files_in_place: bool,
+    /// The item of each grid that has only one.
+    only_rows: BTreeMap<String, Option<String>>,
 }
 
 /// The facts about an array that its request lacks.
@@ -266,6 +272,7 @@ impl<'a> Builder<'a> {
             outputs: BTreeMap::new(),
             awaited: BTreeMap::new(),
             has_files_in_place: false,
+            only_rows: BTreeMap::new(),
         }
     }
 
@@ -317,6 +324,24 @@ impl<'a> Builder<'a> {
         if let Err(message) = self.empty.bypass(&mut self.prepared.request.tasks, &mut self.prepared.inputs) {
             self.problems.note(&["task".into()], message);
         }
+        if self.rules == Rules::Present {
+            self.complete_tasks();
+        }
+    }
+
+    /// Applies the rules that 0.5.0 lacked: placeholders in a line of shell, and outputs that nobody has named.
+    fn complete_tasks(&mut self) {
+        let tasks = &mut self.prepared.request.tasks;
+        let columns = Vec::from_iter(items::roots(tasks).map(|(_, root)| root.columns.clone()));
+        for ((task, columns), position) in tasks.iter_mut().zip(columns).zip(&self.positions) {
+            task.keep_unnamed_outputs();
+            if (task.placeholders || !columns.is_empty())
+                && let Err(error) = quote_placeholders(task, &columns)
+            {
+                self.problems.note(&at(*position, &["command".into()]), error.to_string());
+            }
+        }
+        gather::gather_only_rows(tasks, &self.only_rows);
     }
 
     /// Finds the mistakes that the author of a task file should hear of before its submission.
@@ -464,6 +489,7 @@ impl<'a> Builder<'a> {
             self.add_item_inputs(position, &entry.inputs, &mut task);
         }
         task.private_inputs = self.prepared.inputs.private_inputs(&task);
+        beside::settle_time_order(&mut task, &self.prepared.inputs);
         task.output_directories = self.needs_output_directories(&task, kind, &self.prepared.inputs);
         self.tasks_bytes += serde_json::to_vec(&task).map_or(0, |json| json.len() + 1);
         self.prepared.environments.extend(environment.map(|wanted| (self.positions.len(), wanted)));
@@ -517,6 +543,9 @@ impl<'a> Builder<'a> {
     ) -> bool {
         each.hidden = each.hidden.or(Some(!self.is_version_2));
         let key = each.key();
+        if key == "grid" {
+            self.prepared.grids.insert(task.name.clone().unwrap_or_default(), None);
+        }
         let index = each.index;
         let may_be_empty = match self.rules {
             // An earlier stage may find nothing, but a pattern without files is more often a typo.
@@ -555,6 +584,10 @@ impl<'a> Builder<'a> {
             }
             Ok(Items::List { lines, count, columns, is_table }) => {
                 self.arrays.entry(position).or_default().is_table = is_table;
+                if key == "grid" && count == 1 {
+                    let row = serde_json::from_slice::<String>(&lines).ok();
+                    self.only_rows.insert(task.name.clone().unwrap_or_default(), row);
+                }
                 task.columns.extend(columns);
                 notes.extend(
                     (!has_inputs).then(|| items::unsent_file(&lines, self.directory, self.format)).flatten(),

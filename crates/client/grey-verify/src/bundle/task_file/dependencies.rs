@@ -116,6 +116,14 @@ impl Dependencies<'_> {
         Ok(files?.into_iter().map(|file| Item { text: file.path.clone(), file: Some(file) }).collect())
     }
 
+    /// The place that the task file names, if `path` is the directory of this very task in it.
+    fn place_above<'p>(&self, path: &'p str, task: u64) -> Option<&'p str> {
+        let (place, name) = path.rsplit_once('/')?;
+        let inputs = self.chain.tasks.get(&task)?.inputs()?;
+        let item = inputs.item.as_ref().map(|item| item.text.as_str());
+        grey_api::stage_layout::may_be_directory_of(name, item, inputs.index).then_some(place)
+    }
+
     /// Whether the task at a position got the files of exactly the successful tasks that the task file names.
     pub(super) fn has_sources(&self, position: usize, inputs: &DisclosedInputs) -> bool {
         let mut expected = BTreeSet::new();
@@ -137,7 +145,10 @@ impl Dependencies<'_> {
             |task| self.chain.tasks.get(&task).is_some_and(|task| task.job != self.chain.job);
         let mut signed = self.chain.named_by(&inputs.sources);
         signed.all(|(path, task)| {
-            expected.remove(&(path, task)) || (self.is_foreign(path) && is_of_other_job(task))
+            let mut places = core::iter::once(path).chain(self.place_above(path, task));
+            places.any(|path| {
+                expected.remove(&(path, task)) || (self.is_foreign(path) && is_of_other_job(task))
+            })
         }) && expected.is_empty()
     }
 }

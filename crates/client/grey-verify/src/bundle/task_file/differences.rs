@@ -20,17 +20,19 @@ pub(super) fn is_same_program(own: &Program, signed: &Program) -> bool {
 }
 
 pub(super) fn of_program(spec: &TaskSpec, own: &Program, signed: &Program) -> Vec<String> {
-    // The command line adds this pattern to a task that has a project and names no outputs.
+    // `--results` adds this pattern to a task that has a project and names no outputs.
     let has_project = spec.work().directories.iter().any(|directory| directory.path.is_empty());
     let has_added_pattern =
         has_project && spec.options.large_outputs.is_none() && signed.optional_outputs == ["**"];
+    // Up to 0.5.0, other tasks without outputs kept no files.
+    let keeps_less = own.optional_outputs == ["**"] && signed.optional_outputs.is_empty();
     let said = |difference| match difference {
         ProgramDifference::Command(_) => {
             Some(format!("the command `{}`", grey_io::shell::shell_line(&signed.command)))
         }
         ProgramDifference::Variable(name, _) => Some(format!("another value of `{name}`")),
         ProgramDifference::Secrets => Some("other secrets".to_owned()),
-        ProgramDifference::OptionalOutputs if has_added_pattern => None,
+        ProgramDifference::OptionalOutputs if has_added_pattern || keeps_less => None,
         ProgramDifference::Outputs | ProgramDifference::OptionalOutputs => {
             Some("other output patterns".to_owned())
         }

@@ -101,6 +101,7 @@ abilities! {
     TimeOrder = 287,
     AbsentFiles = 288,
     OutputDirectories = 289,
+    KeepAll = 290,
 
     /// It signs statements of version 2.
     SignVersion2 = 0xf101,

@@ -203,6 +203,7 @@ impl Work<'_> {
             output_paths: _,
             large_outputs: _,
             output_directories: _,
+            keep_all: _,
             absent_files: _,
             array_part: _,
             inputs_in_place: _,

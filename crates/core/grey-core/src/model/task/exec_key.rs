@@ -88,6 +88,7 @@ impl TaskSpec {
             image_layers: _,
             large_outputs: _,
             output_directories: _,
+            keep_all: _,
             // They are circumstances of the attempt, like the date.
             input_times: _,
             time_order: _,

@@ -83,6 +83,7 @@ impl Definition {
             image_layers: _,
             large_outputs: _,
             output_directories: _,
+            keep_all: _,
             // The manifest of each attempt has the index and the files that these give it.
             array_part: _,
             inputs_in_place: _,

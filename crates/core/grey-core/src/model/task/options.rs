@@ -210,6 +210,8 @@ task_options! {
         absent_files: Arc<[String]> = AbsentFiles, since COMMAND_LEVEL;
         /// The directories above its output patterns exist before it starts.
         output_directories: () = OutputDirectories, since COMMAND_LEVEL;
+        /// It names no outputs, so it keeps all that it writes, and fails if that is impossible.
+        keep_all: () = KeepAll, since COMMAND_LEVEL;
     }
     cluster: {
         /// Nodes and owners on which the task must not run, as ascending digests of parties. The re-executions of one

@@ -32,6 +32,14 @@ impl TimeOrder {
     }
 }
 
+impl super::spec::TaskSpec {
+    /// Whether its cluster has the result fields of [`crate::COMMAND_LEVEL`]. From that level on, servers give every
+    /// process a list of private inputs, which may be empty.
+    pub fn takes_command_results(&self) -> bool {
+        self.options.private_inputs.is_some()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

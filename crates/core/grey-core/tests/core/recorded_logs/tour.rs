@@ -312,6 +312,7 @@ impl Tour {
             options.time_order = Some(Box::new(order));
             options.absent_files = Some(["data".to_owned()].into());
             options.output_directories = Some(());
+            options.keep_all = Some(());
         });
         self.submit(spec, 1);
         let [attempt] = self.start()[..] else { panic!() };

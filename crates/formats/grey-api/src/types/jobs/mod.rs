@@ -129,6 +129,32 @@ pub struct TimeOrderRequest {
 }
 
 impl TaskRequest {
+    /// The pattern of all new and changed files.
+    pub const EVERYTHING: &str = "**";
+
+    /// Whether it has patterns or paths of outputs.
+    pub fn has_outputs(&self) -> bool {
+        !self.outputs.is_empty() || !self.optional_outputs.is_empty() || !self.output_paths.is_empty()
+    }
+
+    /// Whether it keeps all new and changed files, and names none.
+    pub fn keeps_everything(&self) -> bool {
+        self.outputs.is_empty() && self.optional_outputs == [Self::EVERYTHING]
+    }
+
+    /// Whether its working directory begins as a copy of a project.
+    pub fn has_project(&self) -> bool {
+        self.directories.iter().any(|directory| directory.path.is_empty())
+    }
+
+    /// Lets it keep all that it writes if it names no outputs, unless a second run would be compared by those files.
+    pub fn keep_unnamed_outputs(&mut self) {
+        let is_compared = self.verify.is_some() || self.reproducible;
+        if !self.has_outputs() && !is_compared && self.executor.as_deref() != Some("noop") {
+            self.optional_outputs.push(Self::EVERYTHING.to_owned());
+        }
+    }
+
     /// Leaves out the fields that a cluster below the feature level 38 lacks, unless a wrong result could follow.
     pub fn drop_hints(&mut self) {
         self.time_order.take_if(|order| !order.has_build_file);

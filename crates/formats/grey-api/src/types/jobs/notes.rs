@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The fact that a note states. A result may be incomplete if it has a note of the kind `files_left_out`,
-/// `files_removed` or `processes_killed`, or of a kind that the client does not know.
+/// The fact that a note states. A result may be incomplete if it has a note of the kind `files_left_out`
+/// or `processes_killed`, or of a kind that the client does not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NoteKind {
@@ -36,22 +36,15 @@ impl NoteKind {
     pub fn is_incomplete(self) -> bool {
         match self {
             // A needless warning does less harm than a missing one.
-            NoteKind::FilesLeftOut
-            | NoteKind::FilesRemoved
-            | NoteKind::ProcessesKilled
-            | NoteKind::Unknown => true,
-            NoteKind::NewFilesDropped
+            NoteKind::FilesLeftOut | NoteKind::ProcessesKilled | NoteKind::Unknown => true,
+            NoteKind::FilesRemoved
+            | NoteKind::NewFilesDropped
             | NoteKind::CachesSkipped
             | NoteKind::LeaseExpired
             | NoteKind::Returned
             | NoteKind::CheckpointDropped
             | NoteKind::Remark => false,
         }
-    }
-
-    /// Whether the result may be incomplete, or the task has written files that nothing keeps.
-    pub fn is_loss(self) -> bool {
-        self.is_incomplete() || self == NoteKind::NewFilesDropped
     }
 }
 

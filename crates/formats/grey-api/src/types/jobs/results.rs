@@ -15,14 +15,17 @@ pub enum StreamName {
     Stdout,
     /// Standard error.
     Stderr,
+    /// Both, in the order in which the worker has read them.
+    Combined,
 }
 
 impl StreamName {
-    /// `stdout` or `stderr`.
+    /// Its name in requests.
     pub fn name(self) -> &'static str {
         match self {
             StreamName::Stdout => "stdout",
             StreamName::Stderr => "stderr",
+            StreamName::Combined => "combined",
         }
     }
 }
@@ -150,6 +153,6 @@ impl TaskResult {
 
     /// Whether it may be incomplete, or the task has written files that nothing keeps.
     pub fn has_lost_work(&self) -> bool {
-        self.notes.iter().any(|note| note.kind.is_loss())
+        self.notes.iter().any(|note| note.kind.is_incomplete())
     }
 }

@@ -26,6 +26,7 @@ pub(super) use open_uploads::{Arrived, Uploader};
 use receipts::Receipts;
 use refusal::Refusal;
 
+use crate::gather::Gatherer;
 use crate::node::Node;
 use crate::remote_logs::RemoteLogs;
 
@@ -42,7 +43,7 @@ impl Rights {
     pub fn new(node: &Node, servers: Servers, questions: Arc<RemoteLogs>) -> Rights {
         Rights {
             holdings: Holdings::new(node.live.control.clone()),
-            listings: Arc::new(Listings::new(node.stored.blobs.clone(), node.stored.gatherer())),
+            listings: Arc::new(Listings::new(node.stored.blobs.clone(), Gatherer::of(&node.stored))),
             allowances: Allowances::default(),
             uploads: Arc::default(),
             receipts: Receipts::new(node, servers),

@@ -1,11 +1,10 @@
-//! The paths of results by stage. Fetching and verifying share these rules.
+//! The paths of results by stage. Fetching, gathering and verifying share these rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use grey_api::items::{columns_of, label};
 use grey_proof::{DIRECTORY_MARK, Digest};
 
-use crate::results::landing::KEPT;
+use crate::items::{columns_of, label};
 
 /// The most bytes of a name. File systems allow 255, and it may get a suffix.
 const MAX_NAME_BYTES: usize = 200;
@@ -17,7 +16,7 @@ fn file_name(text: &str) -> String {
         name.pop();
     }
     let is_reserved =
-        ["", ".git", KEPT].contains(&name.to_lowercase().as_str()) || name.ends_with(['.', ' ']);
+        ["", ".git", "grey-kept"].contains(&name.to_lowercase().as_str()) || name.ends_with(['.', ' ']);
     if is_reserved { name + "_" } else { name }
 }
 
@@ -46,6 +45,39 @@ pub fn task_keys<'a>(tasks: impl Iterator<Item = (Option<&'a str>, u32)>) -> Vec
     keys.collect()
 }
 
+fn short_name(key: &str) -> String {
+    file_name(key.trim_end_matches('/').rsplit('/').next().unwrap_or(key))
+}
+
+fn with_hash(name: &str, key: &str) -> String {
+    format!("{name}-{:.16}", Digest::of(key.as_bytes()).to_string())
+}
+
+/// The directory of each of these tasks, which have an item or not, and an index.
+pub fn task_directories(tasks: &[(Option<String>, u32)]) -> Vec<String> {
+    // A rerun comes after the tasks that it does not repeat.
+    let mut order = Vec::from_iter(tasks.iter().enumerate());
+    order.sort_by_key(|(_, (_, index))| *index);
+    let keys = task_keys(order.iter().map(|(_, (item, index))| (item.as_deref(), *index)));
+    let names = item_directories(&keys.iter().map(String::as_str).collect());
+    let mut placed =
+        Vec::from_iter(order.iter().zip(&keys).map(|((place, _), key)| (*place, names.get(key.as_str()))));
+    placed.sort_unstable();
+    placed.into_iter().map(|(_, name)| name.cloned().unwrap_or_default()).collect()
+}
+
+/// Whether a task can have a directory of this name, whichever tasks lie beside it.
+pub fn may_be_directory_of(name: &str, item: Option<&str>, index: u32) -> bool {
+    let Some(key) = item.and_then(|item| task_keys([(Some(item), 0)].into_iter()).pop()) else {
+        return name.parse::<u32>().is_ok_and(|number| number == index || index == 0);
+    };
+    let repeated = name.rsplit_once('_').map(|(_, times)| format!("{key}\0{times}"));
+    let fits = |key: &str| {
+        [short_name(key), file_name(key), with_hash(&file_name(key), key)].iter().any(|own| own == name)
+    };
+    fits(&key) || repeated.is_some_and(|key| fits(&key))
+}
+
 /// The directory of each key: its last name if all of those differ, else all of it, else that with a hash.
 pub fn item_directories<'a>(keys: &BTreeSet<&'a str>) -> BTreeMap<&'a str, String> {
     let named = |name: fn(&str) -> String| {
@@ -55,14 +87,13 @@ pub fn item_directories<'a>(keys: &BTreeSet<&'a str>) -> BTreeMap<&'a str, Strin
             names.values().map(|name| name.to_lowercase()).filter(|name| !seen.insert(name.clone()));
         (BTreeSet::from_iter(repeated), names)
     };
-    let (repeated, names) =
-        named(|key| file_name(key.trim_end_matches('/').rsplit('/').next().unwrap_or(key)));
+    let (repeated, names) = named(short_name);
     if repeated.is_empty() {
         return names;
     }
     let (repeated, mut names) = named(file_name);
     for (key, name) in names.iter_mut().filter(|(_, name)| repeated.contains(&name.to_lowercase())) {
-        *name = format!("{name}-{:.16}", Digest::of(key.as_bytes()).to_string());
+        *name = with_hash(name, key);
     }
     names
 }
@@ -104,6 +135,16 @@ mod tests {
         assert_eq!(BTreeSet::from_iter(names.iter().map(|name| name.to_lowercase())).len(), 6);
         assert!(names.iter().all(|name| name.len() < 255));
         assert_eq!(task_keys([(None, 0), (None, 0), (None, 7)].into_iter()), ["0", "1", "7"]);
+    }
+
+    #[test]
+    fn task_directories_do_not_depend_on_the_place_of_a_rerun() {
+        assert_eq!(task_directories(&[(None, 0), (None, 2), (None, 1)]), ["0", "2", "1"]);
+        let tasks = [r#"{"k":1}"#, "a/x", "b/x", "y", "y", "Y"].map(|item| (Some(item.to_owned()), 0));
+        for (name, (item, _)) in task_directories(&tasks).iter().zip(&tasks) {
+            assert!(may_be_directory_of(name, item.as_deref(), 0), "{name}");
+            assert!(!may_be_directory_of(name, Some(r#"{"k":2}"#), 0), "{name}");
+        }
     }
 
     #[test]

@@ -1,0 +1,44 @@
+//! Standard output and standard error keep their order where they meet.
+
+use grey_testkit::author::Author;
+
+const SCRIPT: &str = "for i in 1 2 3; do echo sample $i; sleep 0.2; echo error $i >&2; sleep 0.2; done\n";
+
+#[test]
+fn joined_streams_have_the_order_of_a_shell_live_and_later() {
+    let user = Author::new();
+    user.write("p.sh", SCRIPT);
+    let expected = user.exits(0, "git init -q; sh p.sh 2>&1").text;
+    for command in [
+        "grey -q run sh p.sh",
+        "grey -q logs t1",
+        "grey -q logs -f j1",
+        "grey -q attach j1",
+        "echo p.sh | grey -q map sh",
+    ] {
+        user.prints(&format!("{command} 2>&1"), &expected);
+    }
+    user.prints("grey logs t1", "sample 1\nsample 2\nsample 3\n");
+    user.prints("grey -q logs --tail 3 t1 2>&1", "error 2\nsample 3\nerror 3\n");
+}
+
+#[test]
+fn long_streams_are_joined_later_as_they_were_live() {
+    let user = Author::new();
+    user.write(
+        "p.sh",
+        "for i in $(seq 3000); do echo sample $i; echo error $i >&2; done; sleep 0.5; seq 50000\n",
+    );
+    user.exits(0, "git init -q; grey -q run sh p.sh > ../live 2>&1; grey -q logs t1 > ../later 2>&1");
+    user.prints("cmp ../live ../later; wc -l < ../later", "56000\n");
+}
+
+#[test]
+fn tail_prints_the_last_lines_as_tail_does() {
+    let user = Author::new();
+    user.exits(0, "grey run sh -c 'seq 20000; printf end' > all");
+    for lines in [0, 1, 7, 9_000, 30_000] {
+        user.exits(0, &format!("tail -n {lines} all > expected; grey logs --tail {lines} | cmp - expected"));
+    }
+    user.prints("grey logs -f -n 2 t1", "20000\nend");
+}
