@@ -396,7 +396,8 @@ fn task_that_fails_with_its_worker_says_so() {
             (&format!("{reason}{earlier}").into(), &attempt.into())
         );
         cluster.ok(&["job", "logs", job]);
-        cluster.ok(&["job", "result", job, "--results", job]);
+        // Only the second task has left a result.
+        assert_eq!(cluster.grey(&["job", "result", job, "--results", job]).status, i32::from(attempt == 1));
     }
 }
 

@@ -426,6 +426,8 @@ fn asks_for_everything(bucket: Option<&TestBucket>) {
     });
     rogue.submit(json!({
         "name": "array", "command": ["true"], "each": { "files": "*.item" },
+        // It keeps no files, which would get room for their names.
+        "reproducible": true,
         "output_limit": format!("{OUTPUT_LIMIT_BYTES}B"),
         "inputs": ["own", { "from": "j2", "to": "in" }],
     }));

@@ -42,12 +42,12 @@ fn result_has_a_note_for_each_loss() {
     home.writes("project/sent", "");
     home.writes("project/kept", "");
     for (number, (script, kind)) in (1..).zip([
-        ("mkfifo a", NoteKind::FilesLeftOut),
+        ("touch a; echo 1 > $GREY_OUT/a", NoteKind::FilesLeftOut),
         ("rm sent", NoteKind::FilesRemoved),
-        ("sleep 600 &", NoteKind::ProcessesKilled),
+        ("sleep 600 > log &", NoteKind::ProcessesKilled),
         ("mkdir .venv; touch .venv/pyvenv.cfg; echo \"*\" >.venv/.gitignore", NoteKind::CachesSkipped),
     ]) {
-        home.runs(&format!("grey run --project project --results results -- sh -c '{script}'"));
+        home.tries(&format!("grey run --timeout 2s --project project --results results -- sh -c '{script}'"));
         let result: TaskResult = home.get(&format!("/v1/tasks/t{number}/result")).unwrap();
         assert_eq!(result.notes.iter().map(|note| note.kind).collect::<Vec<_>>(), [kind], "{result:?}");
     }
@@ -56,7 +56,7 @@ fn result_has_a_note_for_each_loss() {
 #[test]
 fn name_of_a_file_does_not_make_a_result_incomplete() {
     let home = Home::new();
-    home.runs("grey run --out a -- touch a 'left out: b'");
+    home.runs("grey run --reproducible -- touch 'left out: b'");
     let result: TaskResult = home.get("/v1/tasks/t1/result").unwrap();
     assert!(result.message.contains("left out: ") && !result.is_incomplete(), "{result:?}");
     assert_eq!(result.notes.iter().map(|note| note.kind).collect::<Vec<_>>(), [NoteKind::NewFilesDropped]);

@@ -39,11 +39,13 @@ fn releases_with_watched_work() -> impl Iterator<Item = Release> {
     releases().filter(|release| release.has_watched_work)
 }
 
-/// From level 37 on, a task with a project and no outputs also keeps the files that it changes. A result of an earlier level
-/// lacks them, so these tasks miss it, as they do under 0.5.0.
-fn misses_of<'a>(release: &Release, tasks_with_project: &'a [&'a str]) -> &'a [&'a str] {
-    if release.level < grey_core::SHELL_LEVEL { tasks_with_project } else { &[] }
-}
+/// A task that names no outputs keeps all of its files now, so it misses a result that lacks them. With this option it
+/// keeps none, and the option is no part of the key.
+const WITHOUT_FILES: &str = "reproducible";
+
+/// The recorded tasks that cannot have this option, so that they miss.
+const WITH_FILES: [&str; 7] =
+    ["absolute-workdir", "host", "internet", "mounts", "secrets", "secret-files", "secret-env"];
 
 impl Work {
     fn unpack(release: &Release, archive: &str) -> Work {
@@ -53,6 +55,25 @@ impl Work {
 
     fn fact(&self, name: &str) -> &str {
         self.facts[name].as_str().unwrap()
+    }
+
+    /// Checks the hits of a recorded job when its task file is submitted again.
+    fn assert_file_hits(&self, file: &str, recorded_job: &str, release: &Release) {
+        let path = self.machine.home.path(file);
+        let text = std::fs::read_to_string(&path).unwrap();
+        let mut job: Value = serde_saphyr::from_str(&text).unwrap();
+        let mut misses = Vec::new();
+        for task in job["task"].as_array_mut().unwrap() {
+            // From level 37 on, the task of a project has kept its files.
+            let has_kept_files = !task["project"].is_null() && release.level >= grey_core::SHELL_LEVEL;
+            if let Some(name) = WITH_FILES.into_iter().find(|name| task["name"] == *name) {
+                misses.push(name);
+            } else if !has_kept_files {
+                task[WITHOUT_FILES] = true.into();
+            }
+        }
+        std::fs::write(path, job.to_string()).unwrap();
+        self.assert_hits(&["submit", file], recorded_job, &misses);
     }
 
     /// Starts the server where this process reaches it. Workers do not, because they know another address.
@@ -111,8 +132,17 @@ impl Work {
 
     /// Whether a command with a GPU, whose output differs at every run, has the recorded output.
     fn gpu_task_hits(&self, cache: &str) -> bool {
-        let mut run =
-            self.machine.command(&["run", cache, "--gpu", "1", "--", "cat", "/proc/sys/kernel/random/uuid"]);
+        let without_files = format!("--{WITHOUT_FILES}");
+        let mut run = self.machine.command(&[
+            "run",
+            cache,
+            &without_files,
+            "--gpu",
+            "1",
+            "--",
+            "cat",
+            "/proc/sys/kernel/random/uuid",
+        ]);
         let ran = finish(run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
         assert_eq!(ran.status, 0, "{}", ran.errors);
         ran.text == self.fact("gpu_output")
@@ -166,7 +196,7 @@ fn cached_results_of_a_release_hit() {
         // Given: no worker runs.
         let mut work = Work::unpack(&release, "work");
         work.start_server();
-        work.assert_hits(&["submit", "cached.yaml"], "j1", misses_of(&release, &["project", "workdir"]));
+        work.assert_file_hits("cached.yaml", "j1", &release);
         assert!(work.gpu_task_hits("--cache"));
         assert_output(&runtime().block_on(work.cached_action()), "cached\ninput\n");
     }
@@ -177,7 +207,7 @@ fn watched_results_of_a_release_hit_also_with_an_environment() {
     for release in releases_with_watched_work() {
         let mut work = Work::unpack(&release, "work");
         work.start_server();
-        work.assert_hits(&["submit", "watched.yaml"], "watched", misses_of(&release, &["project"]));
+        work.assert_file_hits("watched.yaml", "watched", &release);
         let job = work.fact("environment_job");
         work.assert_hits(&["job", "rerun", job, "--all"], job, &[]);
     }
@@ -198,7 +228,9 @@ fn result_of_a_release_hits_until_a_file_that_it_has_read_changes() {
         });
         work.start_server_at(work.fact("server").to_owned());
         work.start_worker();
-        let run = ["run", "--cache=strict", "--", "/bin/cat", file, "/proc/sys/kernel/random/uuid"];
+        let without_files = format!("--{WITHOUT_FILES}");
+        let run =
+            ["run", "--cache=strict", &without_files, "--", "/bin/cat", file, "/proc/sys/kernel/random/uuid"];
         assert!(first.status().unwrap().success());
         assert_eq!(work.machine.ok(&run), work.fact("reader_output"));
         assert!(second.status().unwrap().success());

@@ -172,10 +172,10 @@ fn line_endings_that_git_cannot_have_converted_are_named_to_the_author_and_refus
     home.runs("cd own; mkdir lib; echo 1 > lib/f.txt; echo '*.txt -text' > .gitattributes");
     publish(&home, PROJECT);
     let submit = format!(
-        "grey submit job.toml --wait --results results 2>&1; cd ..; {EXPORT}; rm -rf clone; cp -a own clone"
+        "grey submit job.toml --wait --results results 2>&1; cd ..; {EXPORT} 2>&1; rm -rf clone; cp -a own clone"
     );
     let said = home.runs(&format!(r"cd own; printf '1\r\n' > lib/f.txt; {submit}"));
-    assert_has(&said, &["could not verify", "`lib/f.txt` (changed)"]);
+    assert_has(&said, &["will not verify", "`lib/f.txt` (changed)"]);
     assert_has(&home.fails(&format!("{VERIFY} --commit v1")), &["`lib/f.txt` differs", "line endings"]);
 
     for (attribute, content, warning) in [
@@ -186,7 +186,7 @@ fn line_endings_that_git_cannot_have_converted_are_named_to_the_author_and_refus
             "cd own; git config filter.strip.clean 'grep -v output'
              echo '*.txt {attribute}' > .gitattributes; printf '{content}' > lib/f.txt"
         ));
-        assert_has(&publish(&home, PROJECT), &["could not verify", warning]);
+        assert_has(&publish(&home, PROJECT), &["will not verify", warning]);
         clone(&home, "");
         assert_has(&home.fails(&format!("{VERIFY} --commit v1")), &["`lib/f.txt` differs"]);
     }

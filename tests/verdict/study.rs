@@ -80,16 +80,10 @@ fn honest_study_runs_only_what_changed_and_is_verified_on_one_screen() {
     let first = author.exits(0, SUBMIT).errors;
     assert!(!first.contains("could not verify"), "{first}");
     author.says(0, &format!("echo more >> README.md; {SUBMIT}"), "5 of 5 task(s) were cache hits");
-    let edit = format!("echo 'echo done >> report' >> report.sh; {SUBMIT}");
+    let edit =
+        format!("echo 'echo done >> report' >> report.sh; {SUBMIT}; grey job proof --bundle ../edited");
     let said = author.exits(0, &edit).errors;
-    assert_has(
-        &said,
-        &[
-            "4 of 5 task(s) were cache hits",
-            "a reviewer with a clone could not verify this job",
-            "`report.sh`",
-        ],
-    );
+    assert_has(&said, &["4 of 5 task(s) were cache hits", "a clean clone will not verify", "`report.sh`"]);
     author.prints(
         &format!("git commit -qam 2; {SUBMIT} > /dev/null; cat ../results/report/*"),
         "mean 29\ndone\n",
@@ -169,7 +163,7 @@ fn packages_without_hashes_are_a_gap_that_the_author_hears_of_and_the_reader_can
         0,
         "git rm -q uv.lock; printf 'stats==1.0\\n-e .\\n' > requirements.txt; git add .; git commit -qm 2",
     );
-    author.says(0, SUBMIT, "no hash covers stats");
+    author.says(0, &format!("{SUBMIT}; grey job proof --bundle ../unhashed"), "no hash covers stats");
     let (status, verdict) = review(&author, EXPORT);
     assert!(status == 1 && verdict.contains("GAP      packages"), "{verdict}");
     assert_has(&author.home.runs(&format!("{VERIFY} --allow packages")), &["is incomplete"]);

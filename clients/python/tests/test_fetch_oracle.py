@@ -58,9 +58,10 @@ def fetch_by_command_line(top: Path, step: Run) -> tuple[bool, str]:
     flags += [f"--optional-out={pattern}" for pattern in step.outputs if step.outputs != ["**"]]
     flags += [f"--in={source}" for source in step.inputs]
     ran = run("run", *flags, "--", *command_of(top, step), cwd=top)
-    has_kept_removed_file = ran.returncode == 1 and "yours stays, because" in ran.stderr
-    assert ran.returncode == 0 or has_kept_removed_file or (ran.returncode == CONFLICT_STATUS and "from-task" in ran.stderr), ran.stderr
-    return ran.returncode == CONFLICT_STATUS, ran.stderr
+    has_conflict = "from-task" in ran.stderr
+    is_incomplete = has_conflict or "yours stays, because" in ran.stderr
+    assert ran.returncode == (CONFLICT_STATUS if is_incomplete else 0), ran.stderr
+    return has_conflict, ran.stderr
 
 
 def fetch_by_python(client: grey.Client, top: Path, step: Run) -> bool:

@@ -38,7 +38,7 @@ pub use scripts::script_words;
 pub use shell_line::{ShellLineError, quote_placeholders};
 pub use stages::{earlier_job, stages_in_order};
 pub use submission::{
-    BUILDS_LABEL, COMMIT_LABELS, JobFields, LAYOUT_LABELS, TaskGroup, check_job, checked,
+    BUILDS_LABEL, COMMIT_LABELS, GAPS_LABELS, JobFields, LAYOUT_LABELS, TaskGroup, check_job, checked,
     checked_as_released, listed, positions, push, submission,
 };
 pub use task::{TenantSettings, must_be_repeatable, uncovered_input};

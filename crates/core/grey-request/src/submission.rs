@@ -22,6 +22,8 @@ use crate::task::{MIN_DEFAULTS, TenantSettings, placeholders, spec};
 pub const COMMIT_LABELS: [&str; 2] = ["grey.commit", "grey.files"];
 /// The label with the tasks that have built a job's environments, separated by spaces.
 pub const BUILDS_LABEL: &str = "grey.builds";
+/// The labels with the parts of a text for the export of a job: the things that keep a reviewer from verifying it.
+pub const GAPS_LABELS: [&str; 4] = ["grey.gaps.1", "grey.gaps.2", "grey.gaps.3", "grey.gaps.4"];
 /// The labels by which a job remembers the layout of its results, and its grids.
 pub const LAYOUT_LABELS: [&str; 2] = ["grey.layout", "grey.grids"];
 

@@ -11,7 +11,7 @@ use grey_api::{Client, ErrorCode, calls};
 use grey_environment::{DISCLOSED_INPUTS, REPORT_FILE};
 use grey_proof::provenance::{BundleEntry, BundleHeader, BundleReader, BundleWriter, InputKind};
 use grey_proof::{Digest, Flag};
-use grey_request::BUILDS_LABEL;
+use grey_request::{BUILDS_LABEL, GAPS_LABELS};
 
 use super::attachments;
 use super::producer::if_known;
@@ -45,6 +45,11 @@ pub async fn tasks_of_job(client: &Client, job: &str, reporter: &dyn Reporter) -
             "{job} repeats only some tasks of {whole}, so its bundle has only those and the ones whose files they got; if \
              the task file has more, export a `grey job rerun {whole} --all`"
         ));
+    }
+    let gaps = String::from_iter(GAPS_LABELS.iter().filter_map(|label| status.labels.get(*label).cloned()));
+    if !gaps.is_empty() {
+        let text = format!("a reviewer with a clone could not verify this job: {gaps}");
+        reporter.notify(NoticeKind::WeakEvidence, &crate::harmless(&text));
     }
     let mut runs: Vec<Tasks> = Vec::new();
     for stage in client.call(calls::list_job_stages(job)).await?.stages {

@@ -1,5 +1,7 @@
 //! The end of a run: the task's files, its summary and its proof.
 
+use std::time::Duration;
+
 use grey_api::{Address, Client, NoteKind, TaskRequest, TaskResult, TaskStatus, calls};
 
 use super::record::Wishes;
@@ -8,13 +10,17 @@ use crate::error::{Error, INTERRUPTED, RUN_FAILED};
 use crate::outcome::summarise;
 use crate::results::destination::{Destination, with_way_to_results};
 use crate::results::landing::Landing;
-use crate::results::task_results::{count_of_files, save_kept_files, save_outputs, save_proof};
+use crate::results::task_results::{
+    count_of_files, save_kept_files, save_outputs, save_proof, with_kept_files,
+};
 use crate::submission::advice::advice;
 use crate::system::plain_path;
 use crate::{NoticeKind, Progress, Reporter, environment, harmless};
 
 /// The most earlier attempts of a task with `resume` whose messages are reported.
 const MAX_EARLIER_ATTEMPTS: u32 = 5;
+/// How long a run without a project waits for the files of a task that somebody else has cancelled.
+const KEPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result that gives a finished task its exit status.
 pub fn final_result(status: &TaskStatus) -> Option<&TaskResult> {
@@ -41,7 +47,25 @@ pub async fn end(
         return finish(wishes, asked, client, result, reporter).await;
     }
     if let Some(results) = wishes.results.as_ref().filter(|_| is_cancelled) {
-        let saved = save_kept_files(client, status.clone(), results, reporter).await;
+        let saving = save_kept_files(client, status.clone(), results, reporter);
+        // A worker with a full disk cannot tell that a task has no files, and most tasks without a project have none.
+        let is_unlikely =
+            !is_stopping() && status.awaits_files && asked.is_some_and(|task| !task.has_project());
+        if is_unlikely && results.top().is_some_and(Landing::is_unnamed) {
+            let patience = KEPT_TIMEOUT + Duration::from_millis(wishes.view.stop_grace_ms);
+            if tokio::time::timeout(patience, with_kept_files(client, status.clone(), reporter))
+                .await
+                .is_err()
+            {
+                let text = format!(
+                    "its files have not arrived; `grey attach {} --results DIR` waits for them",
+                    status.id
+                );
+                reporter.notify(NoticeKind::ResultIncomplete, &text);
+                return Ok(without_result(wishes, status, reporter));
+            }
+        }
+        let saved = saving.await;
         saved.map_err(|error| with_way_to_results(error, &status.job))?;
     }
     Ok(without_result(wishes, status, reporter))

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use grey_api::{Client, JobCreated, JobRequest, ScheduleRequest, ScheduleStatus, TaskRequest, calls};
 use grey_inputs::Inputs;
 use grey_proof::Digest;
-use grey_request::{BUILDS_LABEL, COMMIT_LABELS, LAYOUT_LABELS};
+use grey_request::{BUILDS_LABEL, COMMIT_LABELS, GAPS_LABELS, LAYOUT_LABELS};
 use grey_taskfile::{Prepared, TaskFacts};
 use prepare::Ready;
 
@@ -109,8 +109,14 @@ impl<'a> Submission<'a> {
         client.act_for(request.tenant.as_deref());
         upload::send(&inputs, &client, reporter).await?;
         let built = environments.provide(&mut request, build, target, &client, reporter).await?;
-        evidence::record(&mut request, &inputs, &built, reporter);
+        let mut gaps = evidence::record(&mut request, &inputs, &built, reporter);
         evidence::tell_commit(&mut request, &facts);
+        if !shell_variables.is_empty() {
+            gaps.insert("`kind = \"command\"` gives its tasks variables of a shell".to_owned());
+        }
+        if origin == Origin::Submit {
+            evidence::remember(&mut request, gaps);
+        }
         // Retries would wait for room in the quota.
         let client = if request.within_quota { client.with_retries(None) } else { client };
         Ok(Sent { client, request, shell_variables, inputs, target, reporter })
@@ -142,7 +148,7 @@ impl Sent<'_> {
     /// A digest of the job without the parts that differ between two runs of one script, as in a fresh clone.
     fn fingerprint(&self) -> String {
         let mut request = self.request.clone();
-        for label in COMMIT_LABELS.into_iter().chain(LAYOUT_LABELS).chain([BUILDS_LABEL]) {
+        for label in COMMIT_LABELS.into_iter().chain(LAYOUT_LABELS).chain(GAPS_LABELS).chain([BUILDS_LABEL]) {
             request.labels.remove(label);
         }
         for task in &mut request.tasks {

@@ -46,6 +46,7 @@ impl Grouping {
                     .filter(|(key, value)| {
                         !names_task(key, value)
                             && key != grey_request::BUILDS_LABEL
+                            && !grey_request::GAPS_LABELS.contains(&key.as_str())
                             && key != grey_api::reruns::RERUN_LABEL
                             && !grey_request::LAYOUT_LABELS.contains(&key.as_str())
                             && !grey_request::COMMIT_LABELS.contains(&key.as_str())

@@ -748,6 +748,12 @@ impl<'a> Running<'a> {
             None => message,
         };
         let message = self.with_held_files(message);
+        let spec = &self.execution.spec;
+        // Servers give a result with files room for its lists. Any other has only the rest of its limit.
+        let has_room =
+            |list: &Vec<u8>| spec.options.large_outputs.is_some() || list.len() as u64 <= self.left_bytes();
+        let order =
+            self.brought.encoded_order().filter(|list| spec.takes_command_results() && has_room(list));
         let [stdout, stderr] = self.streams.map(|stream| stream.capture.finish(self.directory));
         let executed = |stdout, stderr, files, outcome, message: &str| Executed {
             attempt: self.execution.attempt,
@@ -767,8 +773,6 @@ impl<'a> Running<'a> {
                 executed.added.add_notes(self.notes);
                 executed.added.private_outputs = self.private_outputs;
                 executed.added.changes = self.changes.map(|list| Box::new(Content::Inline(list)));
-                let order =
-                    self.brought.encoded_order().filter(|_| self.execution.spec.takes_command_results());
                 executed.added.stream_order = order.map(|list| Box::new(Content::Inline(list)));
                 executed
             }

@@ -20,11 +20,8 @@ pub(super) fn is_same_program(own: &Program, signed: &Program) -> bool {
 }
 
 pub(super) fn of_program(spec: &TaskSpec, own: &Program, signed: &Program) -> Vec<String> {
-    // `--results` adds this pattern to a task that has a project and names no outputs.
-    let has_project = spec.work().directories.iter().any(|directory| directory.path.is_empty());
-    let has_added_pattern =
-        has_project && spec.options.large_outputs.is_none() && signed.optional_outputs == ["**"];
-    // Up to 0.5.0, other tasks without outputs kept no files.
+    // Whether a task without named outputs keeps its files depends on the release, and on how it was submitted.
+    let has_added_pattern = spec.options.large_outputs.is_none() && signed.optional_outputs == ["**"];
     let keeps_less = own.optional_outputs == ["**"] && signed.optional_outputs.is_empty();
     let said = |difference| match difference {
         ProgramDifference::Command(_) => {

@@ -13,7 +13,8 @@ use parking_lot::{Mutex, MutexGuard};
 use super::holdings::{HeldAttempt, View};
 use super::refusal::Refusal;
 
-/// Room for the names and the index of the largest directory, which the output limit does not count.
+/// Room for the names and the index of the largest directory, or for the order of the streams. The output
+/// limit counts neither.
 pub(super) const LISTING_BYTES: u64 = MAX_ENTRIES * 256;
 /// A smaller blob counts as this much, because it takes a block of the disk.
 const MIN_BLOB_BYTES: u64 = 4 << 10;
@@ -29,11 +30,7 @@ pub(super) fn max_result_bytes(spec: &TaskSpec) -> u64 {
         || options.resume.is_some();
     let reads = if options.read_check.is_some() { MAX_LIST_BYTES } else { 0 };
     let changes = options.list_changes.map_or(0, |()| grey_core::limits::FILE_LIST_BYTES);
-    // Each change of the stream takes 2 bytes of output at least, and 16 in the list.
-    let order = spec.output_limit_bytes.saturating_mul(8).min(grey_core::limits::STREAM_ORDER_BYTES);
-    let order = if spec.takes_command_results() { order } else { 0 };
-    spec.output_limit_bytes
-        .saturating_add(reads + changes + order + if has_files { LISTING_BYTES } else { 0 })
+    spec.output_limit_bytes.saturating_add(reads + changes + if has_files { LISTING_BYTES } else { 0 })
 }
 
 /// An attempt since the time of its last checkpoint. Each checkpoint makes room for the next one.
