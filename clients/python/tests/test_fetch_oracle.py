@@ -48,18 +48,23 @@ def edit(top: Path, lines: list[str]) -> None:
 def command_of(top: Path, step: Run) -> list[str]:
     """The task also stands in for its user, so that the edits come between the submission and the fetch."""
     wait = AWAIT_FILE_CLOCK.format(shlex.quote(str(top.parent)))
-    return ["sh", "-c", script_of([wait, *step.task, f"cd {shlex.quote(str(top))} || exit", *step.meanwhile])]
+    # Only the command line creates the directories above the outputs.
+    unmade = [f"rmdir {pattern.split('/')[0]}" for pattern in step.outputs if "/" in pattern]
+    to_user = f"cd {shlex.quote(str(top))} || exit"
+    return ["sh", "-c", script_of([wait, *unmade, *step.task, to_user, *step.meanwhile])]
 
 
 def fetch_by_command_line(top: Path, step: Run) -> tuple[bool, str]:
     """Whether there was a conflict, and the messages."""
     # A call with outputs always has a project, which may be empty.
     flags = ["--project", step.project or "../empty", "--results", step.results, "--ignored", "leave"]
+    # Without the times of its inputs, a task returns a symlink to a file as a copy, as a call does.
+    flags += ["--reproducible"]
     flags += [f"--optional-out={pattern}" for pattern in step.outputs if step.outputs != ["**"]]
     flags += [f"--in={source}" for source in step.inputs]
     ran = run("run", *flags, "--", *command_of(top, step), cwd=top)
     has_conflict = "from-task" in ran.stderr
-    is_incomplete = has_conflict or "yours stays, because" in ran.stderr
+    is_incomplete = has_conflict or "yours stays, because" in ran.stderr or "left out: " in ran.stderr
     assert ran.returncode == (CONFLICT_STATUS if is_incomplete else 0), ran.stderr
     return has_conflict, ran.stderr
 
@@ -106,14 +111,16 @@ def test_both_clients_leave_the_same_files_and_warnings(client, tmp_path, caplog
         for top in (ours, theirs):
             edit(top, before)
         print(step := story.run(ours, before))
+        directories = [path for path in theirs.rglob("*") if path.is_dir()]
         caplog.clear()
         with ThreadPoolExecutor() as threads:
             command = threads.submit(fetch_by_command_line, theirs, step)
             has_conflict = fetch_by_python(client, ours, step)
         found = outcome(ours.parent, caplog.text, has_conflict=has_conflict)
         has_conflict, messages = command.result()
-        if "/removed" in messages or "/outdated" in messages or "yours stays, because" in messages:
-            # A call removes no file, so the projects differ from here on.
+        has_removed = any(words in messages for words in ("/removed", "/outdated", "yours stays, because"))
+        if has_removed or any(not path.exists() and (ours / path.relative_to(theirs)).is_dir() for path in directories):
+            # A call removes nothing, so the projects differ from here on.
             break
         expected = outcome(theirs.parent, messages, has_conflict=has_conflict)
         names = sorted(name for name in found | expected if found.get(name) != expected.get(name))

@@ -9,13 +9,13 @@ import pytest
 import grey
 
 
-def test_incomplete_result_warns_each_time_also_after_a_harmless_note(client, caplog):
-    truncated = "(sleep 20; echo late >> o) & echo early > o"
-    with grey.Executor(client, options=grey.Options(outputs=["o"])) as executor:
-        for command in ("echo a > o; touch scratch", truncated, truncated):
+def test_incomplete_result_warns_each_time_and_unnamed_files_never(client, caplog):
+    lacking = "echo a > o; mkfifo other"
+    with grey.Executor(client, options=grey.Options(outputs=["o*"])) as executor:
+        for command in ("echo a > o; touch scratch", lacking, lacking):
             executor.submit(os.system, command).result()
-    assert caplog.text.count("new files were dropped") == 1
-    assert caplog.text.count("background processes were killed") == 2
+    assert "scratch" not in caplog.text
+    assert caplog.text.count("left out: ") == 2
 
 
 @pytest.mark.parametrize(("kind", "expected"), [("remark", False), ("files_left_out", True), ("later", True)])

@@ -143,7 +143,7 @@ def test_failed_call_saves_its_files_with_a_warning(client, tmp_path, caplog, fa
 
 @pytest.mark.parametrize(
     ("task", "pattern", "said", "count"),
-    [("mkfifo a", "**", "left out: ", 2), ("rm sent", "**", "has removed", 2), ("touch a", "b", "dropped: `a`", 1)],
+    [("mkfifo a", "**", "left out: ", 2), ("rm sent", "**", "has removed", 2), ("touch a", "b", "`a`", 0)],
 )
 def test_changes_that_a_result_lacks_are_named(client, tmp_path, caplog, *, task, pattern, said, count):
     write(tmp_path, {"sent": ""})
