@@ -158,7 +158,8 @@ fn wait_for_cancelled_job_lasts_until_its_task_has_stopped() {
 fn run_and_saved_results_say_that_a_cancelled_task_still_stops() {
     let home = Home::new();
     let script = "trap '' TERM; echo begun; sleep 600";
-    let mut run = home.command(&["run", "--stop-grace", "5m", "--", "sh", "-c", script]);
+    // It keeps no files, for which a fetch would wait.
+    let mut run = home.command(&["run", "--reproducible", "--stop-grace", "5m", "--", "sh", "-c", script]);
     let mut run = run.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut begun = [0; 6];
     run.stdout.as_mut().unwrap().read_exact(&mut begun).unwrap();
