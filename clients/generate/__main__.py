@@ -32,7 +32,7 @@ TIMEOUT_SECONDS = 60
 # In this order, because `aio.py` follows from `operations.py`.
 FILES: dict[str, Callable[[dict[str, Any]], str]] = {
     "python/src/grey/types.py": python_types.module,
-    "python/src/grey/task_options.py": task_options.module,
+    "python/src/grey/task_options.py": lambda _: task_options.module(),
     "python/src/grey/operations.py": operations.module,
     "python/src/grey/aio.py": lambda _: async_client.module(),
     "go/types_request.go": go_types.requests,

@@ -3,13 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use grey_client::connection::session::Target;
-use grey_client::decisions::Answer;
 use grey_client::environment::{BuildSettings, find_defaults};
 use grey_client::error::Error;
 use grey_client::files::local_inputs::Reading;
 use grey_client::files::local_inputs::is_set;
 use grey_client::submission::env_file::EnvFile;
-use grey_client::submission::prepare::{Mode, Preparation};
+use grey_client::submission::prepare::{Mode, Preparation, answer_to_all};
 use grey_taskfile::{ENVIRONMENT_SUBJECT, FlaggedTask, ProjectDefaults};
 
 use super::output::Output;
@@ -40,15 +39,7 @@ pub struct IgnoredArgument {
 impl IgnoredArgument {
     /// The preparation of a job by a command that has no other flags about it.
     pub fn preparation<'a>(&self, target: &'a Target) -> Result<Preparation<'a>, Error> {
-        let of_shell = || std::env::var(grey_variables::IGNORED).ok().filter(|word| !word.is_empty());
-        let answer = match self.ignored.clone().or_else(of_shell).as_deref() {
-            None => None,
-            Some("send") => Some(Answer::Send),
-            Some("leave") => Some(Answer::Leave),
-            Some(_) => {
-                return Err(Error::usage(format!("{} must be `send` or `leave`", grey_variables::IGNORED)));
-            }
-        };
+        let answer = answer_to_all(self.ignored.as_deref())?;
         Ok(Preparation {
             reading: Reading::default(),
             results: None,

@@ -45,6 +45,10 @@ pub fn main() -> ExitCode {
     if let Some(status) = commands::work::slurm::run_if_named(&words) {
         return ExitCode::from(status);
     }
+    let host = grey_sidecar::Host { start: start::start, renew_keys: grey_deploy::keys::renew_if_due };
+    if let Some(status) = grey_sidecar::run_if_requested(&words, host) {
+        return status;
+    }
     #[cfg(feature = "hosting")]
     if let Some(status) = grey_environment::build_if_named(&words) {
         return status;

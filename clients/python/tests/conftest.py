@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 import grey
-from grey.local import find_binary
+from grey.binary import find_binary
 
 VARIABLES = ("GREY_ADDR", "GREY_TOKEN", "GREY_CA", "GREY_CONTEXT", "GREY_DATA", "GREY_TENANT", "GREY_TASK_CONTEXT")
 SWITCHES = ("GREY_KEEP_LINKS", "GREY_REHASH")
@@ -35,8 +35,19 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     os.environ["GREY_QUEUE_UNPLACEABLE"] = "1"
     # Tests share files with their tasks, and must pass without root or user namespaces.
     os.environ["GREY_TRUSTED_SUBMITTERS"] = "1"
+    # A call gets the project around the current directory, and its files come back there.
+    os.chdir(tmp_path_factory.mktemp("current"))
     yield directory
     run("down")
+
+
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """An empty project, which is the current directory."""
+    (directory := tmp_path / "project").mkdir()
+    (directory / "grey-project.toml").write_text("version = 2\n")
+    monkeypatch.chdir(directory)
+    return directory
 
 
 def run(*arguments: str, **options: object) -> subprocess.CompletedProcess[str]:

@@ -2,15 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClientError, Patience, Problem, StreamName, TaskResult, TaskStatus, calls};
+use grey_api::{Client, Problem, StreamName, TaskResult, TaskStatus, calls};
 use grey_client::Reporter;
 use grey_client::connection::names::Selection;
-use grey_client::connection::retry::{BROKEN_RETRIES, has_ended};
+use grey_client::connection::retry::BROKEN_RETRIES;
 use grey_client::connection::stop_signals::interrupts_while_printing;
 use grey_client::error::{Error, INTERRUPTED};
 use grey_client::results::expired::Expired;
 use grey_client::results::last_lines::start_of_last_lines;
 use grey_client::results::task_results::task_page;
+use grey_client::waiting::logs::{LogEvent, LogFollower};
 
 use super::Output;
 use super::streams::streams_are_joined;
@@ -174,119 +175,24 @@ pub async fn print_one_of_many(
     Ok(())
 }
 
-/// Maximum retries after the local cluster has ended, which only another command starts again.
-const RETRIES_WHEN_ENDED: u32 = 20;
-/// A request that was open for so long before it broke is no failed retry: a server had accepted it.
-const ACCEPTED_AFTER: Duration = Duration::from_secs(5);
-
-/// Position in a stream that is followed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Followed {
-    /// The last attempt whose stream was printed to its end.
-    after: u32,
-    /// The attempt whose stream is being printed.
-    attempt: u32,
-    /// Printed bytes of it.
-    offset: u64,
-}
-
-/// Outcome of one request for a stream.
-enum Copied {
-    /// There is another attempt, or more of this one.
-    More,
-    /// The task has ended, and everything was printed.
-    All,
-    /// The connection broke, or the worker is unreachable.
-    Broken(ClientError),
-}
-
-/// Prints a stream until it ends or breaks. Only the first of several streams announces attempts.
-async fn copy_followed(
+/// Prints a stream while it is written, attempt after attempt. Only the first of several streams announces attempts.
+async fn follow_one(
     client: &Client,
     (task, route, is_first): (&str, Route, bool),
-    followed: &mut Followed,
     output: &Output,
-) -> Result<Copied, Error> {
-    let Followed { after, offset, .. } = *followed;
-    let logs = calls::get_task_logs(task).stream(route.from);
-    let mut body = match client.follow(logs.clone().follow(true).after(after).offset(offset)).await {
-        Ok(body) => body,
-        // The next leader continues the stream, even if the task has not started.
-        Err(error) if error.pause(Patience::Wait).is_some() => return Ok(Copied::Broken(error)),
-        Err(error) => return Err(error.into()),
-    };
-    let Some(attempt) = body.attempt() else { return Ok(Copied::All) };
-    if after == 0 && (1..attempt).contains(&followed.attempt) {
-        // With `after=0`, the server has chosen the latest attempt. A lost one has no stored rest.
-        let earlier = followed.attempt;
-        match client.open(logs.attempt(earlier).offset(offset)).await {
-            Ok(mut rest) => loop {
-                match rest.next().await {
-                    Ok(Some(piece)) => {
-                        route.print(&piece, output)?;
-                        followed.offset = followed.offset.saturating_add(piece.len() as u64);
-                    }
-                    Ok(None) => break,
-                    Err(error) => return Ok(Copied::Broken(error)),
-                }
-            },
-            Err(error) if error.pause(Patience::Wait).is_some() => return Ok(Copied::Broken(error)),
-            Err(_) => {}
-        }
-        *followed = Followed { after: earlier, attempt: earlier, offset: 0 };
-        return Ok(Copied::More);
+) -> Result<(), Error> {
+    let mut follower = LogFollower::new(client, task, route.from);
+    if let Some((attempt, offset)) = route.start(client, task, None).await? {
+        follower.begin_at(Some(attempt), offset);
     }
-    if attempt != followed.attempt {
-        if attempt > 1 && is_first {
-            output.note(&format!("attempt {attempt}"));
-        }
-        let from_its_beginning = Followed { after: attempt.saturating_sub(1), attempt, offset: 0 };
-        *followed = from_its_beginning;
-        if offset > 0 {
-            // The offset was for an earlier attempt. Request this one from its beginning.
-            return Ok(Copied::More);
+    while let Some(event) = follower.next().await? {
+        match event {
+            LogEvent::Piece(piece) => route.print(&piece, output)?,
+            LogEvent::Began(attempt) if attempt > 1 && is_first => output.note(&format!("attempt {attempt}")),
+            LogEvent::Began(_) | LogEvent::Ended => {}
         }
     }
-    loop {
-        match body.next().await {
-            Ok(Some(piece)) => {
-                route.print(&piece, output)?;
-                followed.offset = followed.offset.saturating_add(piece.len() as u64);
-            }
-            Ok(None) => {
-                *followed = Followed { after: attempt, attempt, offset: 0 };
-                return Ok(Copied::More);
-            }
-            Err(error) => return Ok(Copied::Broken(error)),
-        }
-    }
-}
-
-/// Prints a stream while it is written, attempt after attempt. Resumes a broken stream at the same position.
-async fn follow_one(client: &Client, source: (&str, Route, bool), output: &Output) -> Result<(), Error> {
-    let (mut followed, mut in_vain, mut in_touch) = (Followed::default(), 0, false);
-    if let Some((attempt, offset)) = source.1.start(client, source.0, None).await? {
-        followed = Followed { after: attempt.saturating_sub(1), attempt, offset };
-    }
-    loop {
-        let (before, asked) = (followed, Instant::now());
-        let copied = copy_followed(client, source, &mut followed, output).await?;
-        let is_unreachable = matches!(copied, Copied::Broken(ClientError::Unreachable { .. }));
-        let was_held = asked.elapsed() >= ACCEPTED_AFTER && !is_unreachable;
-        in_vain = if followed == before && !was_held { in_vain + 1 } else { 0 };
-        match copied {
-            Copied::All => return Ok(()),
-            // No server has ever answered, so a retry is pointless.
-            Copied::Broken(error) if is_unreachable && !in_touch => return Err(error.into()),
-            Copied::Broken(error) if in_vain >= RETRIES_WHEN_ENDED && has_ended(client) => {
-                return Err(error.into());
-            }
-            // The task goes on during an outage, so retries have no limit.
-            Copied::Broken(error) => tokio::time::sleep(error.pause(Patience::Wait).ok_or(error)?).await,
-            Copied::More => {}
-        }
-        in_touch |= !is_unreachable;
-    }
+    Ok(())
 }
 
 /// Prints streams of a task while they are written. Returns the exit status: 130 after an interrupt.

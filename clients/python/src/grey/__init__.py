@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from concurrent.futures import as_completed, wait
+from typing import TYPE_CHECKING
 
-from .aio import AsyncClient
 from .client import Client
 from .errors import (
     BrokenConnectionError,
@@ -12,6 +12,7 @@ from .errors import (
     ConfigurationError,
     ConflictError,
     GreyError,
+    GreyWarning,
     PickleError,
     RefusedError,
     RemoteTraceback,
@@ -24,6 +25,19 @@ from .joblib_backend import register_when_imported
 from .notes import is_incomplete
 from .options import Options
 from .shipping.packed import Handle
+
+if TYPE_CHECKING:
+    from .aio import AsyncClient
+else:
+
+    def __getattr__(name: str) -> object:
+        """The import of `asyncio` takes as long as that of this package, and few programs need it."""
+        if name != "AsyncClient":
+            raise AttributeError(f"module 'grey' has no attribute {name!r}")
+        from .aio import AsyncClient  # noqa: PLC0415
+
+        return AsyncClient
+
 
 register_when_imported()
 
@@ -38,6 +52,7 @@ __all__ = [
     "Function",
     "Future",
     "GreyError",
+    "GreyWarning",
     "Handle",
     "Options",
     "PickleError",

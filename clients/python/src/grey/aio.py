@@ -288,7 +288,7 @@ class AsyncClient:
     async def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
         """Upload bytes, a file by its path, or an open binary file or pipe, for `inputs` and `stdin` of tasks.
 
-        Raises `ConfigurationError` if the file is overwritten during the upload.
+        Raises `GreyError` if the file at the path is overwritten during the upload.
         """
         return await self._run(self.client.upload, content)
 

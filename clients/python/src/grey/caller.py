@@ -1,7 +1,8 @@
-"""Finds the line of the program that a warning is about."""
+"""The program that uses this package: whether it is a call, and which of its lines a warning is about."""
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -9,7 +10,10 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from types import FrameType
 
-PACKAGE = f"{Path(__file__).parent}/"
+PACKAGE = f"{Path(__file__).parent}{os.sep}"
+# Calls import this package from the archive of their task.
+MODULES = "calls.zip"
+IS_IN_CALL = Path(__file__).parents[1].name == MODULES
 
 
 def level_of_caller() -> int:

@@ -22,7 +22,6 @@ class Cancellation:
         with self._lock:
             self._socket = sock
             if self._is_cancelled and sock:
-                sock.close()
                 raise CancelledError
 
     def check(self) -> None:
@@ -35,8 +34,7 @@ class Cancellation:
         with self._lock, contextlib.suppress(OSError):
             self._is_cancelled = True
             if self._socket:
-                # The method of TLS sockets would remove their state while another thread reads.
-                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+                self._socket.shutdown(socket.SHUT_RDWR)
 
 
 current = ContextVar[Cancellation | None]("grey_cancellation", default=None)

@@ -2,45 +2,35 @@
 
 from __future__ import annotations
 
-import base64
 import contextlib
-import dataclasses
-import hashlib
+import functools
 import io
 import json
 import os
 import re
 import shutil
-import stat
+import subprocess
 import tempfile
 import time
-import uuid
 from collections.abc import Mapping
 from http import HTTPStatus
 from os import PathLike
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
 
-from . import builds, cluster, local, programs
-from .bucket import Bucket
-from .errors import (
-    AttemptEndedError,
-    BrokenConnectionError,
-    ConfigurationError,
-    GreyError,
-    RefusedError,
-    UnreachableError,
-)
-from .files.bounded import bounded, change_check
-from .files.evidence import check_size
+from . import sidecar
+from .binary import find_binary
+from .errors import BrokenConnectionError, ConfigurationError, GreyError
 from .operations import Operations
-from .output_archive import output_entries
-from .transport import HELD_AFTER, RETRY_DEADLINE, BrokenBodyError, DeadlineError, Response, Transport
+from .programs import Program
+from .shipping.snapshots import environment_of
+from .transport import DeadlineError, Transport
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from .options import Options
+    from .sidecar import Response
     from .types import (
         BlobCreated,
         CancelResponse,
@@ -114,9 +104,7 @@ class Client(Operations):
         `address` is such as `https://grey.example.com:7654`, `ca` the file of the root certificate, `context` a name of
         `grey context list`, and `data_dir` the data directory of a local cluster.
         """
-        selected = cluster.select(address, token=token, ca=ca, context=context, data_dir=data_dir)
-        self._transport = Transport(selected)
-        self._bucket = Bucket(self._transport)
+        self._transport = Transport(address=address, token=token, ca=ca, context=context, data_dir=data_dir)
 
     @property
     def tenant(self) -> str | None:
@@ -130,11 +118,11 @@ class Client(Operations):
     @property
     def address(self) -> str:
         """The address of the server that is asked first."""
-        return str(self._transport.address)
+        return self._transport.address
 
     @property
     def transport(self) -> Transport:
-        """The connections."""
+        """The way to the cluster."""
         return self._transport
 
     def __enter__(self) -> Client:
@@ -144,8 +132,7 @@ class Client(Operations):
         self.close()
 
     def close(self) -> None:
-        """Close the connections."""
-        self._transport.close()
+        """End the use of this client. It holds nothing, because all clients of a program share their connections."""
 
     def request(
         self,
@@ -203,55 +190,46 @@ class Client(Operations):
         job |= {name: value for name, value in options.items() if value is not None}
         if within_quota:
             job["within_quota"] = True
-        headers = idempotency(key or uuid.uuid4().hex)
+        headers = idempotency(key or random_key())
         if refuse_unplaceable:
             headers["Grey-Unplaceable"] = "refuse"
         return cast("JobCreated", self._transport.json("POST", "/v1/jobs", json_body=job, headers=headers))
 
     def build_environment(self, options: Options) -> TaskRequest:
         """Build the `environment` of these options. Returns the fields to add to a task for `submit`."""
-        if not options.environment_source or options.project:
+        if options.environment in (None, "none") or options.project:
             raise ConfigurationError("`build_environment` needs options with `environment`, and without `project`")
-        selected = dataclasses.replace(self._transport.cluster, tenant=self.tenant)
-        built = builds.build(selected, builds.arguments_of(options), refresh=options.refresh_environment)
-        return cast("TaskRequest", built.members)
+        return cast("TaskRequest", environment_of(self._transport, options))
 
     def upload(self, content: bytes | str | PathLike[str] | IO[bytes]) -> BlobCreated:
         """Upload bytes, a file by its path, or an open binary file or pipe, for `inputs` and `stdin` of tasks.
 
-        Raises `ConfigurationError` if the file is overwritten during the upload.
+        Raises `GreyError` if the file at the path is overwritten during the upload.
         """
         if isinstance(content, (bytes, bytearray, memoryview)):
-            return self._upload(io.BytesIO(content), memoryview(content).nbytes)
-        if isinstance(content, (str, PathLike)):
-            with Path(content).open("rb") as file:
-                return self.upload(file)
-        check = change_check(content)
-        created = self._upload_rest(content)
-        check(created)
-        return created
+            return self._upload(io.BytesIO(content))
+        if not isinstance(content, (str, PathLike)):
+            return self._upload(content)
+        with Path(content).open("rb") as file:
+            if os.fstat(file.fileno()).st_size <= MAX_FALSE_SIZE_BYTES:
+                return self._upload(file)
+        request = {"call": "upload", "path": str(Path(content).absolute())}
+        return cast("BlobCreated", self._transport.call(request).answer)
 
-    def _upload_rest(self, content: IO[bytes]) -> BlobCreated:
-        if not has_known_size(content):
-            # A request states its length, and a retry sends its body again.
+    def _upload(self, file: IO[bytes]) -> BlobCreated:
+        if not file.seekable():
+            # A retry reads it again.
             with tempfile.TemporaryFile() as copy:
-                shutil.copyfileobj(content, copy)
-                size = copy.tell()
+                shutil.copyfileobj(file, copy)
                 copy.seek(0)
-                return self._upload(copy, size)
-        begin = content.tell()
-        size = content.seek(0, io.SEEK_END) - begin
-        content.seek(begin)
-        return self._upload(bounded(content, begin + size), size)
+                return self._upload(copy)
+        begin = file.tell()
 
-    def _upload(self, file: IO[bytes], size_bytes: int) -> BlobCreated:
-        check_size(str(getattr(file, "name", "the file")), size_bytes)
-        if direct := self._bucket.upload(file, size_bytes):
-            return direct
-        headers = {"Content-Length": str(size_bytes), "Content-Type": "application/octet-stream"}
-        # The same content is the same blob.
-        response = self._transport.request("POST", "/v1/blobs", body=file, headers=headers, repeatable=True, whole=True)
-        return cast("BlobCreated", json.loads(response.content))
+        def pieces() -> Iterator[bytes]:
+            file.seek(begin)
+            return iter(functools.partial(file.read, sidecar.PIECE_BYTES), b"")
+
+        return cast("BlobCreated", self._transport.call({"call": "upload"}, pieces).answer)
 
     def missing_blobs(self, digests: Iterable[str]) -> list[str]:
         """Check up to 1,000 SHA-256 digests, and return those whose data the cluster does not have."""
@@ -270,7 +248,7 @@ class Client(Operations):
         """Run tasks of a job again: the failed and cancelled ones, all of them, or a selection such as `t7,t9..t12`."""
         query = {"which": which, "tasks": tasks}
         path = f"/v1/jobs/{job}/rerun"
-        return cast("JobCreated", self.request("POST", path, query=query, key=key or uuid.uuid4().hex))
+        return cast("JobCreated", self.request("POST", path, query=query, key=key or random_key()))
 
     # Status
 
@@ -284,35 +262,11 @@ class Client(Operations):
         return next(status for status in polls if status["ended"])
 
     def _polls(self, path: str, timeout: float | None, what: str) -> Iterator[object]:
-        """The responses of consecutive long polls. They outlast an outage, and the restart of a local cluster."""
-        failing_since: float | None = None
+        """The responses of consecutive long polls, which outlast an outage."""
         for wait, deadline in waits(timeout, what):
-            asked = time.monotonic()
-            try:
-                yield self._transport.json("GET", path, query=waiting(wait), deadline=deadline)
-                failing_since = None
-            except DeadlineError:
-                continue  # `waits` raises the error.
-            except GreyError as error:
-                now = time.monotonic()
-                has_been_held = self._transport.connected_at > asked and now - asked > HELD_AFTER
-                failing_since = now if has_been_held else failing_since or now
-                may_restart = self._transport.connected_at and now - failing_since <= RETRY_DEADLINE
-                if not (self._transport.is_outage(error) or (isinstance(error, UnreachableError) and may_restart)):
-                    raise
-                time.sleep(RECONNECT_WAIT)
-
-    def _stream(
-        self, path: str, *, query: Mapping[str, object] | None = None, headers: Mapping[str, str] | None = None
-    ) -> Response:
-        """Open a stream, after any outage."""
-        while True:
-            try:
-                return self._transport.request("GET", path, query=query, headers=headers)
-            except GreyError as error:
-                if not self._transport.is_outage(error):
-                    raise
-                time.sleep(RECONNECT_WAIT)
+            # `waits` raises the error.
+            with contextlib.suppress(DeadlineError):
+                yield self._transport.json("GET", path, query=waiting(wait), deadline=deadline, patient=True)
 
     def jobs(
         self,
@@ -371,43 +325,27 @@ class Client(Operations):
         Without `after`, events begin when you start to iterate, so a finished job has none. Use `wait_job` for that.
         """
         path = f"/v1/jobs/{job}/events" if job else "/v1/events"
-        failing_since: float | None = None
-        was_open = False
-        while True:
-            headers = {"Last-Event-ID": after} if after else {}
-            opened = None
-            try:
-                response = self._stream(path, headers=headers)
-                opened = time.monotonic()
-                response.wait_forever()
-                if was_open and not after and not job:
-                    # The stream broke before its first event, so the server cannot know where to continue.
-                    yield cast("EventMessage", {"kind": "lagged", "missed": None, "id": ""})
-                has_ended, was_open = response.status == HTTPStatus.NO_CONTENT, True
+        was_open = has_ended = False
+        while not has_ended:
+            response = self._transport.request(
+                "GET", path, headers={"Last-Event-ID": after} if after else {}, patient=True
+            )
+            if was_open and not after and not job:
+                # The stream broke before its first event, so the server cannot know where to continue.
+                yield cast("EventMessage", {"kind": "lagged", "missed": None, "id": ""})
+            has_ended, was_open = response.answer["status"] == HTTPStatus.NO_CONTENT, True
+            with contextlib.suppress(BrokenConnectionError), contextlib.closing(response):
                 for kind, identity, data in server_sent(response):
-                    failing_since = None
                     is_continued, after = bool(after), identity or after
-                    if kind == "job":  # It has the job's status, and no event.
-                        has_ended = bool(data.get("ended"))
-                        if is_continued:
-                            yield cast("EventMessage", {"kind": "lagged", "job": job, "missed": None, "id": identity})
-                    else:
+                    if kind != "job":
                         yield cast("EventMessage", {"kind": kind, **data, "id": identity})
+                    elif is_continued:  # It has the job's status, and no event.
+                        yield cast("EventMessage", {"kind": "lagged", "job": job, "missed": None, "id": identity})
+                    has_ended = has_ended or (kind == "job" and bool(data.get("ended")))
                     if kind == "job_ended" and job:
-                        response.close()
                         return
-            except (BrokenConnectionError, UnreachableError):
-                now = time.monotonic()
-                # A stream that stayed open has ended the outage before it, also without an event.
-                failing_since = now if opened and now - opened > HELD_AFTER else failing_since or now
-                if now - failing_since > RETRY_DEADLINE:
-                    raise
-                time.sleep(RECONNECT_WAIT)
-            else:
-                if has_ended:
-                    return
-                failing_since = None
-                time.sleep(RECONNECT_WAIT)  # A server that stops closes its streams without an error.
+            # A server that stops closes its streams without an error.
+            time.sleep(0 if has_ended else RECONNECT_WAIT)
 
     # Results
 
@@ -418,130 +356,43 @@ class Client(Operations):
     def logs(self, task: str, stream: Stream = "stdout", *, offset: int = 0, attempt: int | None = None) -> bytes:
         """Return the output of a task so far."""
         query = {"stream": stream, "offset": offset, "attempt": attempt}
-        return downloaded(lambda: self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query).read())
+        return downloaded(lambda: self._transport.request("GET", f"/v1/tasks/{task}/logs", query=query).whole().content)
 
     def follow_logs(self, task: str, stream: Stream = "stdout", *, offset: int = 0) -> Iterator[bytes]:
         """Return the output of a task while it runs, until the end of its attempt.
 
         Waits for its start, and continues after a broken connection.
         """
-        return self._pieces(task, stream, offset, self._follow(task, stream, offset))
+        return self._follow(task, stream, offset, until_end_of_task=False)
 
     def follow_attempts(self, task: str, stream: Stream = "stdout") -> Iterator[bytes]:
         """Return the output of a task while it runs, one attempt after another, until the task has finished."""
-        after = 0
-        while attempt := (response := self._follow(task, stream, 0, after)).header("Grey-Attempt"):
-            after = int(attempt)
-            with contextlib.suppress(AttemptEndedError):
-                yield from self._pieces(task, stream, 0, response)
-        response.read()
+        yield from self._follow(task, stream, 0, until_end_of_task=True)
 
-    def _follow(self, task: str, stream: Stream, offset: int, after: int = 0) -> Response:
-        query = {"stream": stream, "offset": offset, "follow": "true", "after": after}
-        has_broken, failing_since = False, None
-        while True:
-            is_live = True
-            try:
-                is_live = not has_broken or self.task(task)["state"] in ("pending", "assigned", "running")
-                failing_since = None if has_broken else failing_since
-                has_broken = False
-                response = self._stream(f"/v1/tasks/{task}/logs", query=query)
-            except BrokenConnectionError:
-                # The response begins with the task, which can wait longer than a response may take.
-                if has_broken or not is_live:
-                    raise
-                has_broken = True
-            except UnreachableError:
-                failing_since = failing_since or time.monotonic()
-                if not self._transport.connected_at or time.monotonic() - failing_since > RETRY_DEADLINE:
-                    raise
-                has_broken = True
-                time.sleep(RECONNECT_WAIT)
-            else:
-                response.wait_forever()
-                return response
-
-    def _rest(self, task: str, stream: Stream, offset: int, attempt: str | None) -> Response:
-        """The stored output of an attempt that has ended. One that was lost with its worker has none."""
-        query = {"stream": stream, "offset": offset, "attempt": attempt}
-        try:
-            return self._stream(f"/v1/tasks/{task}/logs", query=query)
-        except RefusedError as error:
-            if error.code not in ("not_found", "not_retained"):
-                raise
-            message = f"attempt {attempt} of task {task} has ended before all of its output was read"
-            raise AttemptEndedError(message) from error
-
-    def _pieces(self, task: str, stream: Stream, offset: int, first: Response) -> Iterator[bytes]:
-        response: Response | None = first
-        attempt, failing_since = first.header("Grey-Attempt"), None
-        while True:
-            begun = None
-            try:
-                response = response or self._follow(task, stream, offset)
-                begun = time.monotonic()
-                if response.header("Grey-Attempt") != attempt:
-                    response.close()
-                    response = self._rest(task, stream, offset, attempt)
-                for piece in response.pieces():
-                    offset, failing_since = offset + len(piece), None
-                    yield piece
-            except (BrokenConnectionError, UnreachableError):
-                response, now = None, time.monotonic()
-                # A proxy ends a silent stream after some time, which is no outage.
-                failing_since = now if begun and now - begun > HELD_AFTER else failing_since or now
-                if now - failing_since > RETRY_DEADLINE:
-                    raise
-                time.sleep(RECONNECT_WAIT)
-            else:
-                return
+    def _follow(self, task: str, stream: Stream, offset: int, *, until_end_of_task: bool) -> Iterator[bytes]:
+        request = {"task": task, "stream": stream, "offset": offset, "until_end_of_task": until_end_of_task}
+        return self._transport.call({"call": "follow", **request}, whole=False).pieces()
 
     def output(self, task: str, file: int | str, *, attempt: int | None = None) -> bytes:
         """An output file of a task, by its number or path."""
-        return downloaded(lambda: b"".join(self._output(task, file, attempt)[0]))
+        with tempfile.TemporaryDirectory(prefix="grey-output-") as directory:
+            self.save_output(task, file, path := Path(directory, "output"), attempt=attempt)
+            return path.read_bytes()
 
     def save_output(self, task: str, file: int | str, path: str | PathLike[str], *, attempt: int | None = None) -> None:
         """Write an output file of a task to a local file, which is replaced once the download is complete.
 
         An executable file stays executable if you select it by its path.
         """
-        downloaded(lambda: self._save(path, *self._output(task, file, attempt)))
-
-    def _save(self, path: str | PathLike[str], pieces: Iterable[bytes], mode: int) -> None:
-        target = Path(path)
-        temporary = target.with_name(f".grey-{uuid.uuid4().hex}")
-        try:
-            with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as opened:
-                opened.writelines(pieces)
-            temporary.replace(target)
-        finally:
-            temporary.unlink(missing_ok=True)
-
-    def _output(self, task: str, file: int | str, attempt: int | None) -> tuple[Iterator[bytes], int]:
-        """The content of an output file, and the mode for a copy of it."""
-        mode = 0o666
-        if isinstance(file, str):
-            result = self.result(task, attempt=attempt)
-            if result.get("directory"):
-                return self._output_of_directory(task, file, attempt)
-            files = {one["path"]: one for one in result["files"]}
-            if file not in files:
-                raise GreyError(f"task {task} has no output file `{file}`; its files are {', '.join(files) or 'none'}")
-            mode, file = 0o777 if files[file]["executable"] else mode, files[file]["number"]
-        response = self._transport.request("GET", f"/v1/tasks/{task}/outputs/{file}", query={"attempt": attempt})
-        return response.pieces(), mode
-
-    def _output_of_directory(self, task: str, file: str, attempt: int | None) -> tuple[Iterator[bytes], int]:
-        entries = output_entries(self._transport, task, attempt)
-
-        def then_close(pieces: Iterator[bytes]) -> Iterator[bytes]:
-            with contextlib.closing(entries):
-                yield from pieces
-
-        for member, pieces in entries:
-            if member.name == file and member.isfile():
-                return then_close(pieces), 0o777 if member.mode & stat.S_IXUSR else 0o666
-        raise GreyError(f"task {task} has no output file `{file}` in its directory of results")
+        with replacing(Path(path).absolute()) as temporary:
+            request = {"call": "download", "task": task, "attempt": attempt, "file": file, "path": str(temporary)}
+            answer = self._transport.call(request).answer
+            if answer["is_executable"] is None:
+                names = f"; its files are {', '.join(answer['names'])}" if answer["names"] else ""
+                raise GreyError(f"task {task} has no output file `{file}`{names}")
+            if answer["is_executable"]:
+                mode = temporary.stat().st_mode
+                temporary.chmod(mode | (mode & 0o444) >> 2)
 
     def proof(self, task: str, *, attempt: int | None = None) -> ExecutionProof:
         """The signed proof of an execution. Save it as JSON to check it with `grey verify`."""
@@ -569,21 +420,10 @@ class Client(Operations):
         if len(stdin) > MAX_STDIN_BYTES:
             message = f"`stdin` has {len(stdin)} bytes, and the limit is {MAX_STDIN_BYTES}"
             raise ConfigurationError(message, "`grey task exec -i` accepts any length")
-        body = programs.request_frame(command) + programs.frame(b"i", stdin) + programs.frame(b"z")
-        headers = {"Content-Type": "application/octet-stream"}
-        response = self._transport.request("POST", f"/v1/tasks/{task}/exec", body=body, headers=headers)
-        response.wait_forever()
-        content, begin = response.read(), programs.HEAD_BYTES
-        streams = {b"o": bytearray(), b"e": bytearray()}
-        while begin <= len(content):
-            head = content[begin - programs.HEAD_BYTES : begin]
-            end = begin + int.from_bytes(head[1:], "big")
-            if head[:1] == b"x":
-                code = programs.exit_code(content[begin:end], task)
-                return ProgramResult(code, bytes(streams[b"o"]), bytes(streams[b"e"]))
-            streams[head[:1]] += content[begin:end]
-            begin = end + programs.HEAD_BYTES
-        raise BrokenConnectionError(f"the connection to the program in task {task} broke")
+        with contextlib.closing(Program(self._transport, task, command)) as program:
+            if stdin:
+                program.write(stdin)
+            return ProgramResult(*program.finish())
 
     # Changes
 
@@ -656,8 +496,8 @@ class Client(Operations):
         """The JSON lines of a response, and of each further part that its header `Link` names."""
 
         def part() -> tuple[bytes, str]:
-            response = self._transport.request("GET", path, query=query)
-            return response.read(), response.header("Link") or ""
+            response = self._transport.request("GET", path, query=query).whole()
+            return response.content, response.answer["link"] or ""
 
         while True:
             # A part is read whole, so that a slow consumer holds no connection, and a retry repeats no line.
@@ -676,11 +516,20 @@ class Client(Operations):
         target = Path(path)
         is_replaced = target.is_file() and target.stat().st_size > 0
         saved = target.with_name(f"{target.name}.{time.time_ns() // 10**6}.incomplete") if is_replaced else target
-        downloaded(lambda: self._save(saved, self._transport.request("GET", "/v1/cluster/snapshot").pieces(), 0o600))
+
+        def download() -> None:
+            with replacing(saved) as temporary:
+                temporary.touch(0o600, exist_ok=False)
+                with temporary.open("wb") as file:
+                    file.writelines(self._transport.request("GET", "/v1/cluster/snapshot").pieces())
+
+        downloaded(download)
         if not is_replaced:
             return
-        if objection := local.objection_to_backup(saved):
-            raise GreyError(f"the backup is in {saved}, and has not replaced {target}: {objection}")
+        command = [str(find_binary()), "cluster", "snapshot", "--check", "--", str(saved)]
+        checked = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 - it is ours
+        if checked.returncode:
+            raise GreyError(f"the backup is in {saved}, and has not replaced {target}: {checked.stderr.strip()}")
         saved.replace(target)
 
     def tokens(self) -> list[TokenStatus]:
@@ -735,23 +584,26 @@ def waits(timeout: float | None, what: str) -> Iterator[tuple[float, float | Non
             raise TimeoutError(f"{what} has not ended within {timeout:g} s")
 
 
-def has_known_size(file: IO[bytes]) -> bool:
-    """Whether seeking tells the size of a file. It does not for pipes, and for files of `/proc` and `/sys`."""
-    if not file.seekable():
-        return False
+def random_key() -> str:
+    """A text that nobody else has."""
+    return os.urandom(16).hex()
+
+
+@contextlib.contextmanager
+def replacing(target: Path) -> Iterator[Path]:
+    """The path for a new file, which replaces the target if the block succeeds."""
+    temporary = target.with_name(f".grey-{random_key()}")
     try:
-        begin = file.tell()
-        size = file.seek(0, io.SEEK_END)
-        file.seek(begin)
-    except OSError:
-        return False
-    return size > MAX_FALSE_SIZE_BYTES
+        yield temporary
+        temporary.replace(target)
+    finally:
+        temporary.unlink(missing_ok=True)
 
 
 def downloaded(download: Callable[[], Saved]) -> Saved:
     """Call `download`, and again from its beginning if its connection breaks."""
     for _ in range(BROKEN_RETRIES):
-        with contextlib.suppress(BrokenBodyError):
+        with contextlib.suppress(BrokenConnectionError):
             return download()
     return download()
 
@@ -775,13 +627,3 @@ def server_sent(response: Response) -> Iterator[tuple[str, str, dict[str, Any]]]
         elif not line.strip() and "data" in fields:
             yield fields.get("event", ""), fields.get("id", ""), json.loads(fields["data"])
             fields = {}
-
-
-def small_content(text: str) -> bytes:
-    """Decode a member of `content` of an ended task."""
-    return base64.b64decode(text)
-
-
-def digest_of(content: bytes) -> str:
-    """The digest that names uploaded content."""
-    return hashlib.sha256(content).hexdigest()

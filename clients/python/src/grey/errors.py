@@ -35,10 +35,6 @@ class BrokenConnectionError(GreyError):
     """The connection broke before the response was complete. A write may have had an effect."""
 
 
-class AttemptEndedError(GreyError):
-    """A task has begun another attempt before all output of the followed one was read."""
-
-
 class RefusedError(GreyError):
     """The cluster refused a request."""
 
@@ -94,6 +90,10 @@ class ConflictError(GreyError):
 
     def __reduce__(self) -> tuple[type[ConflictError], tuple[str, dict[Path, Path]]]:
         return ConflictError, (self.message, self.conflicts)
+
+
+class GreyWarning(UserWarning):
+    """A notice that the command line would print, such as that a file has moved to `grey-kept`."""
 
 
 class PickleError(GreyError, TypeError):

@@ -14,15 +14,15 @@ import os
 import sys
 import threading
 import time
-import uuid
 import weakref
 from concurrent import futures
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar, cast
 
-from .client import Client
+from .caller import IS_IN_CALL
+from .client import Client, random_key
 from .collector import without_collection
 from .errors import GreyError, PickleError
+from .frames import warn
 from .futures.callbacks import Callbacks
 from .futures.future import Future
 from .futures.mapped import Backlog, MappedCall, Mapping
@@ -33,9 +33,10 @@ from .scheduling.scheduler import Scheduler
 from .scheduling.state import State
 from .scheduling.tasks import TaskBuilder
 from .shipping import pickling
-from .shipping.bundle import MODULES, Bundle
+from .shipping.bundle import Bundle
 from .shipping.packed import Handle, Packed
 from .shipping.packer import Packer, StablePacker, dump_shared
+from .shipping.snapshots import Series
 from .worker.formats import NO_NESTED_CALLS
 
 if TYPE_CHECKING:
@@ -51,8 +52,8 @@ F = TypeVar("F", "Future[Any]", MappedCall)
 LAST_CANCEL_SECONDS = 3.0
 # The size of the first block of calls that `map` submits. Each further block is twice as large.
 FIRST_BLOCK = 256
-# Calls import this package from the archive of their task.
-IS_IN_CALL = Path(__file__).parents[1].name == MODULES
+# The options of functions for which an executor remembers the files.
+MAX_SERIES = 256
 NESTED_HINT = "return values, and submit calls with them from your program; futures can be arguments of other calls"
 
 _chunks = itertools.count(1)
@@ -62,7 +63,8 @@ class Executor(futures.Executor):
     """A `concurrent.futures.Executor` on a cluster.
 
     `with Executor() as executor:` waits for all calls at the end of the block. Ctrl-C cancels them. Calls that are
-    unfinished when your program exits are cancelled, too.
+    unfinished when your program exits are cancelled, too. A call gets your project and your variables, and the files
+    that it writes come back before its future is done.
     """
 
     def __init__(
@@ -81,10 +83,10 @@ class Executor(futures.Executor):
         """Create an executor. The first call opens the connection, and starts a local cluster if necessary.
 
         - `max_workers` limits how many calls run at once. By default, only the cluster limits that.
-        - `options` apply to every function that has no `@grey.function` decorator.
+        - `options` apply to every function. Those of `@grey.function` come on top of them.
         - `name` is the name of the executor's jobs. By default, they are named after their function.
-        - `python` is the interpreter on the workers. The default is the one in `environment`. Without an environment,
-          it is your own on a local cluster, and `python3.X` of your version on a remote one.
+        - `python` is the interpreter on the workers. The default is your own on a local cluster. On a remote one, it is
+          that of the project's environment, or else `python3.X` of your version.
         - `modules` names modules to send even though your program has not imported them.
         - `initializer(*initargs)` runs in each process before its first call.
         - `echo` prints the output of calls in your program. It is on by default in notebooks.
@@ -105,13 +107,14 @@ class Executor(futures.Executor):
         self.client = client or Client()
         self.echo = "ipykernel" in sys.modules if echo is None else echo
         # All jobs of the executor have them. The web page shows those of one function as one row.
-        self.labels = {"client": "python", **dict.fromkeys(("executor", "group"), uuid.uuid4().hex[:12])}
+        self.labels = {"client": "python", **dict.fromkeys(("executor", "group"), random_key()[:12])}
         self._packer = Packer(initializer, initargs)
         self._limit = max_workers
         self._options = options or Options()
         if self._options.cache:
             self._packer.stable_initializer(keeps_place=False)
         self._name = name
+        self.is_in_block = False
         self._python, self._modules = os.fspath(python) if python else None, tuple(modules)
         # A task runs one call at a time.
         self._begin_in_process(State(max_workers or sys.maxsize))
@@ -120,13 +123,24 @@ class Executor(futures.Executor):
     def _begin_in_process(self, state: State) -> None:
         """Start without calls and threads. A child of `fork` has none of its parent's threads."""
         self.callbacks = Callbacks()
-        builder = TaskBuilder(self.client, self._python, Bundle(self._modules))
-        self._scheduler = Scheduler(self, state, builder)
+        self._builder = TaskBuilder(self.client, self._python, Bundle(self._modules))
+        self._scheduler = Scheduler(self, state, self._builder)
+        self._series: dict[str, Series] = {}
 
     @property
     def _max_workers(self) -> int:
         """How many calls can run at once. Dask asks each executor by this name."""
-        return self._limit or self._scheduler.size(self._options)
+        return self._limit or self._scheduler.size(self._series_for(None).take().setup)
+
+    def _series_for(self, own: Options | None) -> Series:
+        """The snapshots for functions with these options of their own."""
+        key = own.key if own and own.given else ""
+        if (series := self._series.get(key)) is None:
+            if len(self._series) >= MAX_SERIES:
+                self._series.clear()
+            layers = [self._options, own] if own else [self._options]
+            series = self._series.setdefault(key, Series(self.client.transport, layers, self._builder.interpreter))
+        return series
 
     def put(self, value: T) -> Handle[T]:
         """Pickle a large value once, as it is now, and return a handle that you can pass to calls in its place."""
@@ -137,7 +151,7 @@ class Executor(futures.Executor):
         """Run `fn(*args, **kwargs)` on the cluster. Futures and handles in the arguments arrive as their values."""
         function = self._function(fn)
         arguments = pickling.dump_arguments(function.name, args, kwargs, Future, function.finish)
-        call = Call(Future(self, function.name), self._scheduler.with_files(function), arguments)
+        call = Call(Future(self, function.name), function, arguments)
         self._scheduler.accept([call])
         return cast("Future[T]", call.future)
 
@@ -210,14 +224,12 @@ class Executor(futures.Executor):
                 with without_collection() if is_listed else contextlib.nullcontext():
                     for number, arguments in enumerate(itertools.islice(pickled, size)):
                         # A generator can also write a file for each item.
-                        if not (is_listed and accepted):
-                            function = self._scheduler.with_files(function)
+                        if not is_listed:
+                            function = function.renewed()
                         chunk = next(_chunks) if chunksize > 1 and number % chunksize == 0 else chunk
                         accepted.append(future := new(function.name))
                         calls.append(Call(future, function, arguments, chunk))
-                for _, equal in itertools.groupby(
-                    calls, key=operator.attrgetter("function.files", "function.environment")
-                ):
+                for _, equal in itertools.groupby(calls, key=operator.attrgetter("function.snapshot.setup")):
                     self._scheduler.accept(list(equal))
                 if len(calls) < size:
                     return accepted
@@ -241,7 +253,7 @@ class Executor(futures.Executor):
                 given = [handles.get(id(one), one) for one in item]
             arguments = pickling.dump_arguments(function.name, given, {}, Future, function.finish)
             # A handle would make the cache key of a call depend on the item before it.
-            if is_listed and isinstance(arguments, Packed) and not function.options.cache:
+            if is_listed and isinstance(arguments, Packed) and not function.setup.is_cached:
                 large = item if handles or arguments.buffers or len(arguments.parts) > 1 else ()
             yield arguments
 
@@ -252,19 +264,31 @@ class Executor(futures.Executor):
         name, own = name_of(fn), getattr(fn, "options", None)
         if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
             raise PickleError(f"`{name}` yields, and a generator cannot be pickled", "return a list of its values")
-        options = own if isinstance(own, Options) else self._options
-        packer = StablePacker(self._packer) if options.cache else self._packer
-        packed, key = pickling.dump_function(fn, name, packer.finish, is_cached=bool(options.cache))
-        return Function(name, packed, key, options, packer.finish, packer.initializer)
+        self._scheduler.check_open()
+        series = self._series_for(own if isinstance(own, Options) else None)
+        while True:
+            is_cached = series.is_cached
+            packer = StablePacker(self._packer) if is_cached else self._packer
+            packed, key = pickling.dump_function(fn, name, packer.finish, is_cached=is_cached)
+            now_ns = time.time_ns()
+            snapshot = series.take(key, packed)
+            # Only the snapshot tells whether the defaults of the project turn the cache on.
+            if snapshot.setup.is_cached == is_cached:
+                return Function(name, packed, key, packer.finish, packer.initializer, series, snapshot, now_ns)
 
     def cancel(self, calls: Iterable[futures.Future[Any] | MappedCall]) -> int:
         """Cancel calls of this executor, even if they are running. Returns how many were cancelled."""
         return self._scheduler.cancel(calls)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:  # noqa: FBT001, FBT002
-        """Accept no further calls. `cancel_futures` cancels those that have not started; running ones continue."""
+        """Accept no further calls. `cancel_futures` cancels those that have not started; running ones continue.
+
+        Raises `ConflictError` if files that calls have written conflict with each other, or with changes of yours.
+        """
         self._scheduler.shut_down(cancels_waiting=cancel_futures, cancels_running=False)
         self._join(wait=wait)
+        if wait and (error := self._scheduler.returns.take_error()):
+            raise error
 
     def abort(self, *, wait: bool = True) -> None:
         """Accept no further calls, and cancel all unfinished ones, even if they are running."""
@@ -275,15 +299,25 @@ class Executor(futures.Executor):
         # A callback would wait for its own future and thread.
         if wait and not self.callbacks.is_in_callback:
             self._scheduler.join()
-            self.client.close()
+
+    def __enter__(self) -> Executor:
+        self.is_in_block = True
+        return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Wait for all calls, or cancel them after Ctrl-C."""
         if kind is not None and not issubclass(kind, Exception):
             self._abort_after_interrupt()
+            if error := self._scheduler.returns.take_error():
+                warn(str(error))
             return
         try:
             self.shutdown()
+        except GreyError as late:
+            if kind is None:
+                raise
+            # It must not hide the exception of the block.
+            warn(str(late))
         except KeyboardInterrupt:
             self._abort_after_interrupt()
             raise

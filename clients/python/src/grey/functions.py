@@ -71,8 +71,8 @@ def function(**given: Unpack[OptionKeywords]) -> Callable[[Callable[P, T]], Func
 def function(plain: Callable[P, T] | None = None, /, **given: Any) -> Any:
     """Set the options for calls of a function, as in `@grey.function(cpu=1, memory="2GiB")`.
 
-    `Options` describes them. They replace the executor's options, and are not merged with those. Without options, you
-    can leave out the parentheses.
+    `Options` describes them. They are merged with the executor's options, and win over those, but the higher isolation
+    level holds. Without options, you can leave out the parentheses.
     """
     options = Options(**{name: value for name, value in given.items() if value is not None})
     if plain is None:

@@ -9,9 +9,10 @@ import threading
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
+from .caller import IS_IN_CALL
 from .errors import ConfigurationError
-from .executor import IS_IN_CALL, Executor
-from .joblib_batches import Batch, take_files_with_items
+from .executor import Executor
+from .joblib_batches import Batch, BatchSize, take_files_with_items
 from .options import Options
 from .shipping.pickling import dump_value
 
@@ -64,7 +65,7 @@ def register(joblib: ModuleType) -> None:
     base: Any = joblib.parallel.ParallelBackendBase
 
     class GreyBackend(base):  # type: ignore[misc]
-        """Submits each of joblib's calls by itself. The executor makes the batches."""
+        """Submits each batch of joblib as a call."""
 
         supports_retrieve_callback = supports_inner_max_num_threads = True
         default_n_jobs = -1
@@ -86,6 +87,7 @@ def register(joblib: ModuleType) -> None:
             self._executor = executor or shared_executor(0, options)
             self._mapping: tuple[int | None, str | None] = None, None
             self._open: set[Any] = set()
+            self._batch_size = BatchSize()
 
         def effective_n_jobs(self, n_jobs: int | None) -> int:
             if n_jobs == 0:
@@ -111,8 +113,14 @@ def register(joblib: ModuleType) -> None:
             take_files_with_items(parallel, self._executor)
             return count
 
+        def start_call(self) -> None:
+            self._batch_size = BatchSize()
+
+        def compute_batch_size(self) -> int:
+            return self._batch_size.items
+
         def submit(self, func: Callable[[], Any], callback: Callable[[Any], None]) -> futures.Future[Any]:
-            future = Batch(self._executor, func, self._mapping)
+            future = Batch(self._executor, func, self._mapping, self._batch_size)
             future.start()
             self._open.add(future)
             future.add_done_callback(self._open.discard)

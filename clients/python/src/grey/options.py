@@ -1,55 +1,41 @@
-"""Options of calls, with sizes and times as people write them."""
+"""Options of calls. The binary reads their values, as it reads those of a task file."""
 
 from __future__ import annotations
 
 import functools
 import json
-import math
 import os
-import re
 from dataclasses import dataclass, field, fields
 from datetime import timedelta
-from decimal import Decimal
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, cast
+from typing import TYPE_CHECKING, Any, Literal
 
+from . import sidecar
+from .caller import IS_IN_CALL
 from .errors import ConfigurationError
-from .task_options import TASK_MEMBERS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
     from os import PathLike
 
-    from .types import MountRequest, TaskRequest
+    from .types import MountRequest
 
-MAX_PRIORITY = 255
-SIZES = {
-    "B": 1,
-    "kB": 10**3,
-    "KB": 10**3,
-    "MB": 10**6,
-    "GB": 10**9,
-    "TB": 10**12,
-    "KiB": 2**10,
-    "MiB": 2**20,
-    "GiB": 2**30,
-    "TiB": 2**40,
-    "Ki": 2**10,
-    "Mi": 2**20,
-    "Gi": 2**30,
-    "Ti": 2**40,
-}
-TIMES = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
 # The cluster's default of 64 MiB is too small for results such as arrays.
-OUTPUT_LIMIT = "4GiB"
+OUTPUT_LIMIT_BYTES = 4 << 30
+# The unit of a plain number. A task file demands one.
+UNITS = dict.fromkeys(("memory", "disk", "output_limit", "gpu_memory"), "B")
+UNITS |= dict.fromkeys(("timeout", "stop_grace", "disconnect"), "s")
+# A task file has these in its table `constraints`.
+CONSTRAINTS = ("labels", "sandbox", "tier", "partition", "workers", "avoid_workers", "any_labels", "whole_worker")
+# These are flags of a command, and no keys of a task.
+FLAGS = ("keep_links", "rehash", "refresh_environment")
 
 
 @dataclass(frozen=True)
 class Options:
     """Resources, limits and placement of a call. Sizes and times are written as in task files."""
 
-    # A field sets the member of a task that has its name, or its name and a unit, such as `timeout_ms`. New fields come
-    # last, because the order of the arguments is public.
+    # A field sets the key of a task file that has its name. New fields come last, because their order is public.
     cpu: float | str | None = None
     """CPU cores, such as `2`, `0.5` or `"500m"`."""
     memory: int | str | None = None
@@ -57,7 +43,7 @@ class Options:
     disk: int | str | None = None
     timeout: float | str | timedelta | None = None
     """How long the call may run, such as `"10m"`. A plain number means seconds."""
-    output_limit: int | str = OUTPUT_LIMIT
+    output_limit: int | str = "4GiB"
     """The size limit for the call's logs, output files and return value together."""
     retries: int = 0
     """How often to retry a call that raises an exception, or whose process is killed."""
@@ -78,7 +64,7 @@ class Options:
     mounts: Sequence[str | MountRequest] = ()
     """Directories of the worker, such as `"data"` or `{"name": "data", "path": "/mnt/set", "writable": True}`."""
     image: str | PathLike[str] | None = None
-    """The file of a container image with Python, whose programs the call sees instead of the worker's."""
+    """The name or the file of a container image with Python, whose programs the call sees instead of the worker's."""
     trees: Mapping[str, str | PathLike[str]] = field(default_factory=dict)
     """Archives or directories that the call sees, such as `{"/opt/set": "set.tar"}`."""
     environment: str | PathLike[str] | None = None
@@ -93,12 +79,12 @@ class Options:
     """The time between `SIGTERM` and `SIGKILL` when the call is stopped."""
     disconnect: float | str | timedelta | None = None
     """How long the call keeps running after its worker has lost contact with the cluster."""
-    project: str | PathLike[str] | None = None
-    """A directory to copy as the call's working directory, without the files that Git ignores."""
+    project: str | PathLike[str] | Literal[False] | None = None
+    """The directory that the call gets instead of the project of `grey run`. With False, it gets no project."""
     inputs: Sequence[str | PathLike[str]] | Mapping[str, str | PathLike[str]] = ()
     """Files or directories in the call's working directory, such as `["model.onnx"]` or `{"in/a.csv": "a.csv"}`."""
     outputs: Sequence[str] = ()
-    """Patterns of the files to keep, for `Future.save_files`."""
+    """Patterns of the files to keep for `Future.save_files`; none with `[]`. By default, all come back at once."""
     cache: bool | Literal["always", "strict"] = False
     """Whether to reuse the result of an identical earlier call instead of running it again.
 
@@ -151,224 +137,110 @@ class Options:
     at_most_once: bool | None = None
     """With True, the call fails instead of starting again if its worker is lost."""
 
+    def __new__(cls, *values: object, **named: object) -> Options:
+        """Note which options are given, because those override others even if they have their default value."""
+        options = super().__new__(cls)
+        vars(options)["_given"] = {*(one.name for one in fields(cls)[: len(values)]), *named}
+        return options
+
     def __post_init__(self) -> None:
-        """Refuse wrong values where they are written."""
-        for what, example in {"trees": '{"/opt/set": "set.tar"}', "devices": '{"gpu": 1}'}.items():
-            if not hasattr(getattr(self, what), "items"):
-                raise ConfigurationError(f"`{what}` is {getattr(self, what)!r}; write a dictionary: {example}")
-        _ = self.members
-        for what, member in MEMBERS.items():
-            if TASK_MEMBERS[member] is list and isinstance(value := getattr(self, what), str):
-                raise ConfigurationError(f"`{what}` is the string `{value}`; write a list: [{value!r}]")
-        counts = {name: getattr(self, name) for name in MEMBERS if name == "retries" or TASK_MEMBERS.get(name) is int}
-        for what, count in {**counts, **{f"devices.{name}": count for name, count in self.devices.items()}}.items():
-            if count is not None and (not isinstance(count, int) or isinstance(count, bool)):
-                raise ConfigurationError(f"`{what}` is {count!r}; write a whole number")
-        for member, number in {**self.members, **counts}.items():
-            if isinstance(number, int) and number < 0:
-                what = member.removesuffix("_ms").removesuffix("_bytes").split("_milli")[0]
-                raise ConfigurationError(f"`{what}` is negative; write 0 or more")
-        if (self.priority or 0) > MAX_PRIORITY:
-            raise ConfigurationError(f"`priority` is {self.priority}; the limit is {MAX_PRIORITY}")
-        self._check_environment()
-        if self.cache not in CACHE_POLICIES:
-            raise ConfigurationError(f'`cache` is {self.cache!r}; write True, False or "always"')
-        flags = ("keep_links", "rehash", "keep_on_cancel", "reproducible", "refresh_environment", "api_access")
-        for what in (*flags, "download_cache"):
-            if (value := getattr(self, what)) not in (None, False, True):
-                raise ConfigurationError(f"`{what}` is {value!r}; write True or False")
-        for what in ("inputs", "outputs", "extras", "groups", "workers", "avoid_workers"):
-            if isinstance(value := getattr(self, what), str) or hasattr(value, "__fspath__"):
-                raise ConfigurationError(f"`{what}` is one name, `{value}`; write a list: [{str(value)!r}]")
+        """Refuse wrong values where they are written. A call that imports their module has no use for them."""
+        if IS_IN_CALL:
+            return
+        for name in ("inputs", "outputs", "secrets", "secret_files", "mounts", "extras", "groups", *CONSTRAINTS[4:7]):
+            if isinstance(value := getattr(self, name), (str, os.PathLike)):
+                raise ConfigurationError(f"`{name}` is one name, `{value}`; write a list: [{str(value)!r}]")
             if hasattr(value, "__next__"):
-                raise ConfigurationError(f"`{what}` can be read only once; write `list(...)` around it")
-        if self.project is not None and not Path(self.project).is_dir():
-            raise ConfigurationError(f"`project`: there is no directory {Path(self.project).absolute()}")
+                raise ConfigurationError(f"`{name}` can be read only once; write `list(...)` around it")
+        for name in FLAGS:
+            if getattr(self, name) not in (None, False, True):
+                raise ConfigurationError(f"`{name}` is {getattr(self, name)!r}; write True or False")
         if len(self.files) < len(self.inputs):
             raise ConfigurationError("2 of `inputs` have the same name", 'give each a path: {"a/x.csv": "a/x.csv"}')
-        archives = [("image" if place == "/" else "trees", source) for place, source in self.archives().items()]
-        for what, source in [*archives, *(("inputs", source) for source in self.files.values())]:
-            if not source.exists():
-                raise ConfigurationError(f"`{what}`: there is no file or directory {source.absolute()}")
-
-    def _check_environment(self) -> None:
-        if not isinstance(self.environment, (str, os.PathLike, type(None))) or (
-            isinstance(self.environment_source, Path) and not self.environment_source.is_file()
-        ):
-            advice = 'write "local", "auto", or the path of a lock file'
-            raise ConfigurationError(f"`environment` is `{self.environment}`, which is not a file; {advice}")
-        if self.environment == "local" and self.image:
-            raise ConfigurationError("`environment` and `image` both bring a Python", "leave one out")
-        for what in ("extras", "groups", "refresh_environment"):
-            if getattr(self, what) and not self.builds_environment:
-                raise ConfigurationError(f"`{what}` needs an environment from a lock file", 'add environment="auto"')
+        if self.project and not Path(self.project).is_dir():
+            raise ConfigurationError(f"`project`: there is no directory {Path(self.project).absolute()}")
+        if keys := self.keys():
+            sidecar.ask({"call": "options", "keys": keys})
 
     @functools.cached_property
-    def environment_source(self) -> str | Path | None:
-        """`"auto"`, `"local"`, or the absolute path of the file from which the environment is built."""
-        if self.environment is None or self.environment == "none":
-            return None
-        return str(self.environment) if self.environment in ("auto", "local") else Path(self.environment).absolute()
-
-    @functools.cached_property
-    def builds_environment(self) -> bool:
-        """Whether the cluster builds the environment of a call."""
-        return self.environment_source not in (None, "local")
-
-    @functools.cached_property
-    def members(self) -> dict[str, Any]:
-        """The members of a task."""
-        return dict(self.request())
+    def given(self) -> dict[str, Any]:
+        """The options that the program has set. `dataclasses.replace` passes the others, too."""
+        values = {name: getattr(self, name) for name in sorted(vars(self)["_given"])}
+        values = {name: value for name, value in values.items() if value is not None}
+        return {name: value for name, value in values.items() if value or not isinstance(value, (tuple, dict))}
 
     @functools.cached_property
     def key(self) -> str:
         """Equal for equal options."""
-        environment = [self.environment_source, list(self.extras), list(self.groups), self.refresh_environment]
-        uploaded = [environment, self.archives(), self.files, self.project, list(self.outputs)]
-        return json.dumps([self.members, *uploaded, self.keep_links, self.rehash], default=str)
+        return json.dumps([self.given, self.files, self._environment], default=repr)
 
     @functools.cached_property
-    def files(self) -> dict[str, Path]:
-        """The inputs, by their places in the working directory."""
+    def files(self) -> dict[str, str]:
+        """The inputs, by their places in the working directory. Wildcards and URLs are their own places."""
         if hasattr(self.inputs, "items"):
-            return {place: Path(source).absolute() for place, source in self.inputs.items()}
-        return {Path(os.path.abspath(one)).name: Path(one).absolute() for one in self.inputs}  # noqa: PTH100
+            return {os.fspath(place): located("inputs", source) for place, source in self.inputs.items()}
+        sources = [located("inputs", source) for source in self.inputs]
+        # The name of `..` is that of its directory.
+        return {Path(os.path.normpath(one)).name if os.path.exists(one) else one: one for one in sources}  # noqa: PTH110
 
     @functools.cached_property
-    def has_files(self) -> bool:
-        """Whether a call gets local files, or keeps some."""
-        return bool(self.project or self.files or self.outputs or self.image or self.trees)
+    def _environment(self) -> str | None:
+        if self.environment is None or self.environment in ("auto", "local", "none"):
+            return self.environment and str(self.environment)
+        if not isinstance(self.environment, (str, os.PathLike)) or not Path(self.environment).is_file():
+            advice = 'write "local", "auto", or the path of a lock file'
+            raise ConfigurationError(f"`environment` is `{self.environment}`, which is not a file; {advice}")
+        return str(Path(self.environment).absolute())
 
-    @property
-    def needs_own_task(self) -> bool:
-        """Whether a call needs what the cluster does only for a whole task."""
-        return bool(self.retries or self.outputs or self.cache or self.reproducible)
-
-    @property
-    def caches_if_safe(self) -> bool:
-        """Whether a call uses the cache only while Grey knows all that its result depends on."""
-        return self.cache in (True, "strict")
-
-    def archives(self) -> dict[str, Path]:
-        """The archives to upload, by the paths at which the call sees them."""
-        image = {"/": Path(self.image)} if self.image else {}
-        return image | {place: Path(source) for place, source in self.trees.items()}
-
-    @property
-    def is_isolated(self) -> bool:
-        """Whether the call sees only a part of the worker's files, as tasks at the level `full` do."""
-        is_asked = self.sandbox == "full" or self.network in ("none", "internet")
-        return is_asked or bool(self.mounts or self.image or self.trees)
-
-    def request(self) -> TaskRequest:
-        """The members of a task."""
-        task: dict[str, Any] = {}
-        for name, member in MEMBERS.items():
-            value, kind = getattr(self, name), TASK_MEMBERS[member]
-            if kind in (list, dict):
-                if value:
-                    task[member] = SHORT_FORMS.get(name, kind)(value)
-            # An option with a default, such as `output_limit`, cannot be unset.
-            elif value is not None or getattr(Options, name) is not None:
-                unit = member.removeprefix(name)
-                task[member] = UNITS[unit](name, value) if unit else value
-        if self.cache:
-            task["cache"] = CACHE_POLICIES.get(self.cache)
-        if task.get("timeout_ms", 1) < 1:
-            raise ConfigurationError(f"`timeout` is {self.timeout!r}; write at least 1 ms, or leave it out")
-        if given := {name: value for name, value in self._constraints().items() if value}:
-            task["constraints"] = given
-        return cast("TaskRequest", task)
-
-    def _constraints(self) -> dict[str, Any]:
-        if hasattr(self.any_labels, "__next__") or not all(hasattr(labels, "items") for labels in self.any_labels):
-            raise ConfigurationError('`any_labels` needs a list of dictionaries: [{"zone": "a"}, {"zone": "b"}]')
-        return {
-            "labels": dict(self.labels),
-            "sandbox": self.sandbox,
-            "tier": self.tier,
-            "partition": self.partition,
-            "workers": list(self.workers),
-            "avoid_workers": list(self.avoid_workers),
-            "any_labels": [dict(labels) for labels in self.any_labels],
-            "whole_worker": self.whole_worker,
-        }
+    def keys(self) -> dict[str, Any]:
+        """The given options as the keys of a task file, for a step that starts in the project."""
+        keys: dict[str, Any] = {}
+        for name, value in self.given.items():
+            if name not in (*FLAGS, "inputs", "project", "image", "trees", "environment"):
+                table = keys.setdefault("constraints", {}) if name in CONSTRAINTS else keys
+                table["optional_outputs" if name == "outputs" else name] = written(value, UNITS.get(name, ""))
+        if self.files:
+            keys["inputs"] = [
+                {"path": source, "to": place} if os.path.exists(source) or place != source else source  # noqa: PTH110
+                for place, source in self.files.items()
+            ]
+        if self.project:
+            keys["project"] = "."
+        if self.image:
+            keys["image"] = located("image", self.image)
+        if self.trees:
+            if not hasattr(self.trees, "items"):
+                raise ConfigurationError(f'`trees` is {self.trees!r}; write a dictionary: {{"/opt/set": "set.tar"}}')
+            keys["trees"] = {place: located("trees", source) for place, source in self.trees.items()}
+        if hasattr(self.env, "items") and self.env:
+            keys["env"] = {name: str(value) for name, value in self.env.items()}
+        if self._environment:
+            keys["environment"] = self._environment
+        return keys
 
 
-def size_bytes(what: str, value: float | str) -> int:
-    """Read a size."""
-    if isinstance(value, str):
-        return scaled(what, value, SIZES, '"512MiB" or "2GiB"')
-    return int(value)
+def located(option: str, source: str | PathLike[str]) -> str:
+    """The absolute path of a file. A string can also be a URL, the name of an image, or have wildcards."""
+    if Path(source).exists():
+        return str(Path(source).absolute())
+    if isinstance(source, str) and (option == "image" or any(part in source for part in ("://", *"*?[{"))):
+        return source
+    raise ConfigurationError(f"`{option}`: there is no file or directory {Path(source).absolute()}")
 
 
-def time_ms(what: str, value: float | str | timedelta) -> int:
-    """Read a time. A number counts seconds."""
+def written(value: Any, unit: str = "") -> Any:
+    """A value as JSON, which the binary checks."""
     if isinstance(value, timedelta):
-        return round(1000 * value.total_seconds())
-    if not isinstance(value, str):
-        if not math.isfinite(value):
-            raise ConfigurationError(f'`{what}` is {value}; write a time such as "7d"')
-        return round(1000 * value)
-    parts = re.findall(r"[0-9.]+\s*[a-z]+\s*", value)
-    if not parts or "".join(parts) != value.lstrip():
-        parts = [value]
-    return sum(scaled(what, part, TIMES, '"30s" or "1h30m"') for part in parts)
-
-
-def millicores(value: float | str) -> int:
-    """Read an amount of CPU: cores, or thousandths such as `500m`."""
-    if isinstance(value, str) and (found := re.fullmatch(r"([0-9]+)(?:\.0+)?\s*m", value.strip())):
-        return int(found[1])
-    try:
-        return int(1000 * Decimal(str(value)))
-    except (ArithmeticError, ValueError):
-        raise ConfigurationError(f'`cpu` is `{value}`; write cores such as 2 or 0.5, or thousandths: "500m"') from None
-
-
-def thousandths(what: str, value: float | str) -> int:
-    """Read a number that may have a fraction."""
-    try:
-        whole, rest = divmod(1000 * Decimal(str(value)), 1)
-        amount = int(whole)
-    except (ArithmeticError, ValueError):
-        raise ConfigurationError(f"`{what}` is `{value}`; write a number such as 2 or 0.25") from None
-    if rest and not amount:
-        raise ConfigurationError(f"`{what}` is `{value}`, which would mean none; write a number such as 2 or 0.25")
-    return amount
-
-
-def scaled(what: str, text: str, units: Mapping[str, int], examples: str) -> int:
-    """Read a number with a unit."""
-    found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z]+)", text.strip())
-    if not found or found[2] not in units:
-        raise ConfigurationError(f"`{what}` is `{text}`; write a number and a unit, such as {examples}")
-    return int(Decimal(found[1]) * units[found[2]])
-
-
-# The readers of members by the unit that ends their name.
-UNITS: dict[str, Callable[[str, Any], int]] = {
-    "_bytes": size_bytes,
-    "_ms": time_ms,
-    "_millicores": lambda _, value: millicores(value),
-    "_milli": thousandths,
-}
-# Options that are written in a shorter form than their member.
-SHORT_FORMS: dict[str, Callable[[Any], object]] = {
-    "env": lambda env: {name: str(value) for name, value in env.items()},
-    "mounts": lambda mounts: [{"name": one} if isinstance(one, str) else one for one in mounts],
-    "retries": lambda retries: {"failure": retries},
-}
-CACHE_POLICIES = {False: "off", True: "on", "always": "always", "strict": "on"}
-# `TaskBuilder` sets their members, which also name uploaded content and the files of the executor.
-UPLOADED = ("image", "trees", "inputs", "outputs", "project")
-# The member of each option that has one of its own.
-MEMBERS = {
-    option.name: option.name + unit
-    for option in fields(Options)
-    for unit in ("", *UNITS)
-    if option.name + unit in TASK_MEMBERS and option.name not in (*UPLOADED, "cache")
-}
+        value = value.total_seconds()
+    if isinstance(value, (str, bool)):
+        return value
+    if hasattr(value, "items"):
+        return {str(name): written(one) for name, one in value.items()}
+    if hasattr(value, "__float__"):
+        if hasattr(value, "__index__") or not unit:
+            return f"{value}{unit}"
+        return f"{float(value):.0f}B" if unit == "B" else f"{float(value):.3f}s"
+    return [written(one) for one in value] if hasattr(value, "__iter__") else str(value)
 
 
 def whole_number(name: str, value: Any) -> int:

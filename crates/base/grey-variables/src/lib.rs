@@ -34,7 +34,7 @@ variables! {
         REQUEUE: "the file that the task creates to ask for a \
             [requeue](../guides/long-tasks.md#go-on-after-the-timeout), with `requeue`",
         RESTARTS: "the number of earlier runs, with `requeue`",
-        BIN: "the path of the worker's `grey` binary, if the task's program is `@grey`",
+        BIN: "the path of the worker's `grey` binary, with `api_access` or if the task's program is `@grey`",
         SECRETS: "the directory with `secret_files`",
         TASK_CONTEXT: "the file with the task's own [connection](api.md#the-connection), with `api_access`",
         STATE: "the directory for [checkpoints](../guides/long-tasks.md#resume-after-a-stop), with `resume`",

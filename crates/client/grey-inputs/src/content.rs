@@ -24,16 +24,16 @@ use crate::comparison::{Comparison, compare};
 use crate::directories::{PackPlan, Part, Scanned, blob_of, scan};
 use crate::error::Error;
 use crate::images::Registries;
-use crate::local::{Local, LocalSettings, Originals, PathContent, Previewed};
+use crate::local::{Local, LocalSettings, Previewed};
 use crate::mentions::{self, is_source};
 use crate::objects::Objects;
 use crate::part::ProjectPart;
 use crate::platform::{is_executable, is_pipe, private};
 use crate::privacy::Privacy;
 use crate::reading::{changed, check_size, digest_of, unreadable};
+use crate::sent::{Originals, PathContent, SentFiles};
 use crate::times::{Times, modified_ns, order_of};
-use crate::used::SentDirectory;
-use crate::used::UsedEntry;
+use crate::used::{OtherReads, SentDirectory, UsedEntry};
 
 /// Maximum number of files that a command passes to a task.
 const MAX_FILES: usize = 1_024;
@@ -273,7 +273,18 @@ impl Inputs {
 
     /// The inputs that results could replace.
     pub fn take_originals(&self) -> Originals {
-        self.local.take_originals()
+        let sent = self.take_sent_files();
+        self.results_directory().map(|results| sent.originals(results)).unwrap_or_default()
+    }
+
+    /// All entries that tasks get, if the command has a directory for results.
+    pub fn take_sent_files(&self) -> SentFiles {
+        self.local.sent.take()
+    }
+
+    /// The paths on which these inputs depend beside those of [`Inputs::take_sent_files`].
+    pub fn other_reads(&self) -> OtherReads {
+        self.local.used.borrow().other_reads()
     }
 
     /// The files `.greyignore` that have applied, and that no task gets.
@@ -678,7 +689,7 @@ impl Inputs {
             let entries = std::fs::read_dir(path).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
             let mut entries = entries.map_err(|error| unreadable(path, &error))?;
             entries.sort_by_key(std::fs::DirEntry::file_name);
-            self.local.note_named(Some(path), place, PathContent::Directory);
+            self.local.note_named(Some(path), place, PathContent::Directory, 0);
             self.local.used.borrow_mut().listed.insert(path.to_owned());
             if path != top {
                 self.privacy.note(&portable(place), &facts);
@@ -736,7 +747,7 @@ impl Inputs {
     fn note_file(&self, local: Option<&Path>, file: &InputRequest) {
         if let Ok(digest) = file.digest.parse() {
             let content = PathContent::File { digest, executable: file.executable };
-            self.local.note_named(local, Path::new(&file.path), content);
+            self.local.note_named(local, Path::new(&file.path), content, file.size_bytes);
         }
     }
 
@@ -855,7 +866,7 @@ impl Inputs {
     }
 
     /// Copies standard input to an unlinked file: it can be read only once, and the request needs its digest first.
-    fn spool(&mut self, mut stdin: impl Read) -> Result<(), Error> {
+    pub fn spool(&mut self, mut stdin: impl Read) -> Result<(), Error> {
         let mut copied = (0, Digest::ZERO);
         let file = unnamed(|file| {
             copied = digest_of(&mut stdin, |piece| file.write_all(piece))?;

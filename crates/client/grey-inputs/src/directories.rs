@@ -12,10 +12,11 @@ use grey_proof::{Digest, DigestBuilder};
 
 use crate::digest_cache::{DigestCache, new_key};
 use crate::error::Error;
-use crate::local::{Local, PathContent};
+use crate::local::Local;
 use crate::platform::is_executable;
 use crate::privacy::Privacy;
 use crate::reading::{changed, check_size, digest_of, unreadable};
+use crate::sent::{PathContent, SentEntry};
 use crate::times::modified_ns;
 use crate::used::{SentDirectory, UsedEntry};
 
@@ -54,6 +55,13 @@ impl Planned {
             Planned::Small { executable, blob } | Planned::Large { executable, blob } => {
                 UsedEntry::File { blob, executable }
             }
+        }
+    }
+
+    fn size_bytes(&self) -> u64 {
+        match self {
+            Planned::Directory | Planned::Link(_) => 0,
+            Planned::Small { blob, .. } | Planned::Large { blob, .. } => blob.size_bytes,
         }
     }
 
@@ -282,8 +290,13 @@ impl Scan<'_> {
                 *blob = decoded(&mut record).ok_or_else(damaged)?;
             }
             if self.local.walk.results.is_some() {
-                let place = self.place.join(local_path(path));
-                self.local.note_sent(Some(file), &place, self.purpose, planned.content());
+                self.local.sent.borrow_mut().entries.push(SentEntry {
+                    local: Some(file.clone()),
+                    place: self.place.join(local_path(path)),
+                    is_of_project: self.purpose == Purpose::Project,
+                    content: planned.content(),
+                    size_bytes: planned.size_bytes(),
+                });
             }
             if self.purpose != Purpose::Results {
                 self.used.push((path.clone(), planned.used()));

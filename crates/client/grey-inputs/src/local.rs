@@ -16,6 +16,7 @@ use serde::Serialize;
 use crate::digest_cache::DigestCache;
 use crate::error::Error;
 use crate::line_endings;
+use crate::sent::{PathContent, SentEntry, SentFiles};
 use crate::used::{SentDirectory, Used, UsedEntry};
 
 /// The settings for local files. The default remembers nothing.
@@ -28,27 +29,6 @@ pub struct LocalSettings {
     pub rehashes: bool,
     /// By the real path of each project.
     pub decided: BTreeMap<PathBuf, Decided>,
-}
-
-/// The content of a path, as far as a task can see it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PathContent {
-    File { digest: Digest, executable: bool },
-    Link(Vec<u8>),
-    Directory,
-}
-
-/// The part of the inputs that lies in the directory of the results, by paths from there.
-#[derive(Debug, Clone, Default)]
-pub struct Originals {
-    /// The entries that the task has at the same path, so that its result is their next version.
-    pub sent: BTreeMap<PathBuf, PathContent>,
-    /// The entries that it has at another path, or not at all because another input has replaced them.
-    pub sent_elsewhere: BTreeMap<PathBuf, PathContent>,
-    /// The directories that a project ignores.
-    pub ignored: BTreeSet<PathBuf>,
-    /// Whether the directory is a project, or has one in it.
-    pub has_project: bool,
 }
 
 /// A path that a task would get, or that is left out.
@@ -87,9 +67,8 @@ pub(crate) struct Local {
     /// The directories whose remarks were noted.
     reported: RefCell<BTreeSet<PathBuf>>,
     pub(crate) used: RefCell<Used>,
-    originals: RefCell<Originals>,
-    /// The paths in the working directory of the inputs that come from elsewhere, and whether each is a directory.
-    foreign: RefCell<BTreeMap<PathBuf, bool>>,
+    /// It stays empty unless the command has a directory for results.
+    pub(crate) sent: RefCell<SentFiles>,
     /// The files `.greyignore` that are not sent.
     pub(crate) unsent_rules: RefCell<Vec<PathBuf>>,
     /// The entries that stay behind, by project.
@@ -148,10 +127,6 @@ impl Local {
         Ok(true)
     }
 
-    fn among_results<'a>(&self, local: &'a Path) -> Option<&'a Path> {
-        local.strip_prefix(self.walk.results.as_ref()?).ok().filter(|below| !below.as_os_str().is_empty())
-    }
-
     /// Notes the entries that a task got in place of a reader's directory.
     pub(crate) fn note_got(&self, sent: &SentDirectory, got: &[ListedEntry]) {
         let used = |kind: &ListedKind| match *kind {
@@ -175,55 +150,26 @@ impl Local {
     }
 
     pub(crate) fn note_project(&self, top: &Path) {
-        let is_among = |results: &PathBuf| top.canonicalize().is_ok_and(|top| top.starts_with(results));
-        self.originals.borrow_mut().has_project |= self.walk.results.as_ref().is_some_and(is_among);
-    }
-
-    /// Notes an entry that a task gets at `place`. No directory in its local path is a symlink, and an object has none.
-    pub(crate) fn note_sent(
-        &self,
-        local: Option<&Path>,
-        place: &Path,
-        purpose: Purpose,
-        content: PathContent,
-    ) {
-        let (mut originals, below) =
-            (self.originals.borrow_mut(), local.and_then(|local| self.among_results(local)));
-        if below == Some(place) {
-            // An input replaces the entry of the project, whichever of them is read first.
-            if purpose != Purpose::Project || !originals.sent.contains_key(place) {
-                originals.sent.insert(place.to_owned(), content);
-            }
-            return;
-        }
-        if self.walk.results.is_some() && purpose != Purpose::Project {
-            self.foreign.borrow_mut().insert(place.to_owned(), content == PathContent::Directory);
-        }
-        originals.sent_elsewhere.extend(below.map(|below| (below.to_owned(), content)));
+        self.sent.borrow_mut().projects.extend(top.canonicalize());
     }
 
     /// Notes an input by any of its paths.
-    pub(crate) fn note_named(&self, path: Option<&Path>, place: &Path, content: PathContent) {
+    pub(crate) fn note_named(
+        &self,
+        path: Option<&Path>,
+        place: &Path,
+        content: PathContent,
+        size_bytes: u64,
+    ) {
         let real = |path: &Path| {
             Some(std::path::absolute(path).ok()?.parent()?.canonicalize().ok()?.join(path.file_name()?))
         };
         if self.walk.results.is_some() {
-            self.note_sent(path.and_then(real).as_deref(), place, Purpose::Input, content);
+            let local = path.and_then(real);
+            let entry =
+                SentEntry { local, place: place.to_owned(), is_of_project: false, content, size_bytes };
+            self.sent.borrow_mut().entries.push(entry);
         }
-    }
-
-    pub(crate) fn take_originals(&self) -> Originals {
-        let (mut originals, foreign) = (self.originals.take(), self.foreign.take());
-        // Directories merge, and anything else replaces the entry of a project with all below it.
-        let is_replaced = |path: &PathBuf, content: &mut PathContent| {
-            path.ancestors().any(|above| {
-                foreign.get(above).is_some_and(|is_directory| {
-                    !is_directory || (above == path && *content != PathContent::Directory)
-                })
-            })
-        };
-        originals.sent_elsewhere.extend(originals.sent.extract_if(.., is_replaced));
-        originals
     }
 
     /// Returns whether a task can reach other files through the directory.
@@ -232,8 +178,7 @@ impl Local {
         let Report { left_out, remarks, has_link_in_place, .. } = report;
         self.unsent.borrow_mut().insert(top.to_owned(), entries);
         let ignored = left_out.iter().filter(|one| one.is_directory && one.is_ignored());
-        let ignored = ignored.filter_map(|one| self.among_results(&one.local));
-        self.originals.borrow_mut().ignored.extend(ignored.map(Path::to_owned));
+        self.sent.borrow_mut().ignored.extend(ignored.map(|one| one.local.clone()));
         let rules = left_out.iter().filter(|one| one.local.ends_with(GREY_IGNORE));
         self.unsent_rules.borrow_mut().extend(rules.map(|one| one.local.clone()));
         let leads_outside = has_link_in_place || remarks.iter().any(Remark::leads_outside);

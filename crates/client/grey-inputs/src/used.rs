@@ -57,7 +57,25 @@ pub(crate) struct Used {
     pub(crate) patterns: BTreeSet<(PathBuf, String, Hidden)>,
 }
 
+/// Local paths, as the user has written them.
+pub struct OtherReads {
+    /// Single files, such as archives and lock files.
+    pub files: Vec<PathBuf>,
+    /// Directories that have become archives.
+    pub packed: Vec<PathBuf>,
+    /// Whether wildcards have chosen files, so that a new one beside them may count.
+    pub has_patterns: bool,
+}
+
 impl Used {
+    pub(crate) fn other_reads(&self) -> OtherReads {
+        OtherReads {
+            files: self.files.keys().cloned().collect(),
+            packed: self.packed.iter().cloned().collect(),
+            has_patterns: !self.patterns.is_empty(),
+        }
+    }
+
     /// The entries that tasks got of each directory.
     pub(crate) fn sent_entries(&self) -> impl Iterator<Item = (&SentDirectory, &UsedEntries)> {
         self.directories.iter().flat_map(|(sent, own)| {

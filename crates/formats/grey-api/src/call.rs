@@ -1,5 +1,6 @@
 //! A request to an endpoint, with the type of its response and the rule for repeating it.
 
+use std::borrow::Cow;
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 
@@ -36,7 +37,7 @@ pub(crate) struct Request {
     pub(crate) method: Method,
     /// The path with its query.
     pub(crate) target: String,
-    pub(crate) headers: Vec<(&'static str, String)>,
+    pub(crate) headers: Vec<(Cow<'static, str>, String)>,
     pub(crate) body: Bytes,
     pub(crate) repeat: Repeat,
 }
@@ -84,7 +85,7 @@ impl Request {
 
     fn with_header(mut self, name: &'static str, value: Option<&str>) -> Request {
         self.headers.retain(|(other, _)| *other != name);
-        self.headers.extend(value.map(|value| (name, value.to_owned())));
+        self.headers.extend(value.map(|value| (name.into(), value.to_owned())));
         self
     }
 

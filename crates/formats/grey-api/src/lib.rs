@@ -35,6 +35,7 @@ pub use client::address::{Address, AddressError, DEFAULT_PORT, addresses};
 pub use client::body::{Body, HttpBody};
 pub use client::connect::{Backlog, TlsFault, Wire, connect};
 pub use client::in_process::InProcessApi;
+pub use client::relay::RelayedRequest;
 pub use client::retry::{OUTAGE_PAUSE, Patience, RetryOptions};
 pub use client::slow_response::{Observer, SlowResponse};
 pub use client::task_stream::{TaskStream, TaskStreamError};

@@ -1,7 +1,7 @@
 //! The two questions about local files: which ones belong to a directory that is sent, and whether one has changed.
 //!
-//! [`Walk`] answers the first, and [`Stamp`] the second. The Python package has the same rules, and
-//! `clients/python/tests/test_git_oracle.py` compares both with Git.
+//! [`Walk`] answers the first, and [`Stamp`] the second. `clients/python/tests/test_git_oracle.py` compares the
+//! first with Git.
 
 mod error;
 mod exclusions;

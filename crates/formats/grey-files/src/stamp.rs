@@ -61,6 +61,12 @@ impl Stamp {
         self.changed.or(self.modified).is_none_or(|changed| changed >= time)
     }
 
+    /// Whether its last change lies more than a tick before this time, so that any later write has changed it.
+    pub fn was_settled_at(self, time: SystemTime) -> bool {
+        let changed = self.changed.or(self.modified);
+        changed.and_then(|changed| changed.checked_add(tick(changed))).is_some_and(|settled| settled < time)
+    }
+
     /// Whether the time of modification is earlier, also if the file system has rounded it down to 2 s.
     pub fn was_modified_before(self, time: SystemTime) -> bool {
         // Programs set that time to whole seconds too, so only the time of the last change shows the rounding.

@@ -1,4 +1,4 @@
-//! Tasks whose program is the worker's own binary.
+//! Tasks that get the worker's own binary: as their program, or as the client for their access to the API.
 
 use std::sync::Arc;
 
@@ -8,9 +8,10 @@ use grey_node::error::GatherError;
 /// The path of the binary at the isolation level `full`.
 const PLACE: &str = "/run/grey/grey";
 
-/// Puts the binary's path into the command of such a task, and into `GREY_BIN`.
+/// Puts the binary's path into `GREY_BIN`, and into the command if it is the program.
 pub(crate) fn provide(execution: &mut Execution) -> Result<(), GatherError> {
-    if execution.spec.options.own_binary.is_none() {
+    let is_program = execution.spec.options.own_binary.is_some();
+    if !is_program && execution.spec.options.api_access.is_none() {
         return Ok(());
     }
     let found = std::env::current_exe()
@@ -25,7 +26,7 @@ pub(crate) fn provide(execution: &mut Execution) -> Result<(), GatherError> {
         execution.surroundings.files.push(ShownFile { source: (&path).into(), place: (&path).into() });
     }
     let spec = Arc::make_mut(&mut execution.spec);
-    if let Some(program) = spec.command.first_mut() {
+    if let Some(program) = spec.command.first_mut().filter(|_| is_program) {
         program.clone_from(&path);
     }
     spec.environment.push((grey_variables::BIN.to_owned(), path));

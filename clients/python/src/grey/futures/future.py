@@ -13,14 +13,13 @@ from grey.errors import GreyError, RefusedError
 
 from .hints import with_places
 from .results import ALL_OUTPUT, NO_OUTPUT, Outcome, Output, Place, Stored, load_outcome
-from .saving import kept_place, save_files
+from .saving import Left, save_files
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
     from os import PathLike
 
     from grey.client import Client, Stream
-    from grey.files.originals import Originals
     from grey.shipping.places import Source
     from grey.shipping.values import Value
     from grey.types import ExecutionProof
@@ -54,8 +53,10 @@ class Future(futures.Future[T]):
 
     sources: Mapping[str, Source] | None = None
     """The places that the code of a cached call lacks."""
-    kept_originals: Originals | None = None
-    """The files that were sent, if the call keeps its files after a cancel."""
+    kept: Left | None = None
+    """Its files after a cancel, if it keeps them."""
+    earlier: tuple[tuple[str, Output], ...] = ()
+    """The task and the output of each attempt that has failed in a process."""
 
     def __init__(self, executor: Owner, name: str) -> None:
         super().__init__()
@@ -116,11 +117,11 @@ class Future(futures.Future[T]):
 
     def logs(self, stream: Stream = "stdout") -> str:
         """Return the output of the call so far. It is empty until the call writes something."""
-        return with_places(self._output(stream, 0).decode(errors="replace"), self.sources)
+        return with_places(self._output(stream, 0, self._task).decode(errors="replace"), self.sources)
 
-    def _output(self, stream: Stream, offset: int) -> bytes:
-        """The output of the call from an offset on, also if its task has not started."""
-        task, (begin, end) = self._task, self.output[stream == "stderr"]
+    def _output(self, stream: Stream, offset: int, task: str | None, output: Output | None = None) -> bytes:
+        """The output of the call, or of an earlier attempt, from an offset on. Its task need not have started."""
+        begin, end = (output or self.output)[stream == "stderr"]
         if task is None or (end is not None and begin + offset >= end):
             return b""
         client, deadline = self._executor.client, time.monotonic() + REPORT_SECONDS
@@ -137,21 +138,26 @@ class Future(futures.Future[T]):
                     return b""
             else:
                 # The call may have ended meanwhile, and another one may have written more.
-                end = self.output[stream == "stderr"][1]
+                end = (output or self.output)[stream == "stderr"][1]
                 if end is None or is_late or begin + offset + len(content) >= end:
                     return content[: None if end is None else max(0, end - begin - offset)]
             time.sleep(REPORT_INTERVAL)
 
     def follow_logs(self, stream: Stream = "stdout") -> Iterator[bytes]:
         """Return the output of the call as bytes while it runs. Waits for the call to start."""
-        followed, offset = None, 0
+        followed, offset, attempts = None, 0, 0
         while True:
-            is_done, task = self.done(), self._task
+            is_done, task, earlier = self.done(), self._task, self.earlier
+            for failed_task, output in earlier[attempts:]:
+                if piece := self._output(stream, offset if failed_task == followed else 0, failed_task, output):
+                    yield piece
+                followed, attempts = None, attempts + 1
             if task and self.output is ALL_OUTPUT:
                 yield from self._executor.client.follow_attempts(task, stream)
                 return
             followed, offset = task, offset if task == followed else 0
-            if piece := self._output(stream, offset):
+            # If the attempt fails meanwhile, the piece may be of the next one.
+            if (piece := self._output(stream, offset, task)) and self.earlier is earlier:
                 offset += len(piece)
                 yield piece
             if is_done:
@@ -163,17 +169,19 @@ class Future(futures.Future[T]):
 
         If you have changed one of them since the submission, both versions are kept, and this raises `ConflictError`.
         An older file of yours moves to `grey-kept`. The files of a failed call are saved with a warning, as are those
-        of a cancelled call with `keep_on_cancel`.
+        of a cancelled call with `keep_on_cancel`. Without `outputs`, the files have come back already.
         """
-        if self.cancelled() and self._task and self.kept_originals is not None:
+        transport = self._executor.client.transport
+        if self.cancelled() and self._task and self.kept:
             LOGGER.warning("`%s` was cancelled, so its files may be incomplete", self._name)
-            client = self._executor.client
-            return save_files(client, kept_place(client, self._task, self.kept_originals), Path(directory))
+            self._executor.client.wait_task(self._task)
+            return save_files(transport, self.kept, Path(directory))
         if (error := self.exception()) is not None:
             LOGGER.warning(
                 "`%s` failed, so its files may be incomplete: %s: %s", self._name, type(error).__name__, error
             )
-        return save_files(self._executor.client, self.place, Path(directory)) if self.place else []
+        files = self.place.files if self.place else ()
+        return [path for left in files for path in save_files(transport, left, Path(directory))]
 
     def proof(self) -> ExecutionProof:
         """The signed proof of the task that ran the call. To get it, its process exits after its current call."""

@@ -38,13 +38,13 @@ def hint_for(error: BaseException, traceback: str) -> str | None:
         path = Path(error.filename)
         if os.path.exists(path):  # noqa: PTH110 - the method raises errors, too
             inputs = [str(path)] if path.is_absolute() or len(path.parts) == 1 else {str(path): str(path)}
-            way = f", and open `{path.name}`" if path.is_absolute() else ', or the whole directory with project="."'
-            return f"a call runs in its own directory; send the file with grey.Options(inputs={inputs}){way}"
+            way = f", and open `{path.name}`" if path.is_absolute() else ""
+            return f"the call did not get this file; send it with grey.Options(inputs={inputs}){way}"
     if isinstance(error, OSError) and re.search("get source|source code not available", str(error)):
         return "a cached or remote call lacks the source of your script; move the function into a module"
     name = error.args[0] if type(error) is KeyError and error.args else None
     if isinstance(name, str) and name in os.environ and re.search(r'environ|<frozen os>|/os\.py"', traceback):
-        return f"environment variables are not sent; pass it with grey.Options(env={{{name!r}: os.environ[{name!r}]}})"
+        return f"the call did not get this variable; pass it with grey.Options(env={{{name!r}: os.environ[{name!r}]}})"
     return None
 
 

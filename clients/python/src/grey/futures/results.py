@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from grey.errors import CallError, RemoteTraceback
-from grey.files.originals import Originals
 from grey.shipping.pickling import load_result
 
 from .hints import add_hint, with_sources
@@ -16,7 +15,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from grey.shipping.values import Value
-    from grey.types import FileStatus
+
+    from .saving import Left
 
 # The begin and the end of what a call wrote in its task's stdout and stderr.
 Output: TypeAlias = tuple[tuple[int, int | None], tuple[int, int | None]]
@@ -37,10 +37,8 @@ class Place(NamedTuple):
     """The task of a result, with the files that the call has kept."""
 
     task: str
-    files: Sequence[FileStatus] = ()
-    directory: str | None = None
-    """The digest of a result that has a directory instead of a list of files."""
-    originals: Originals = Originals({}, 0)
+    files: Sequence[Left] = ()
+    """Those that wait for `save_files`."""
 
 
 @dataclass(eq=False)

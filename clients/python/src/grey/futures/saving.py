@@ -1,92 +1,75 @@
-"""Saves the files that a call has kept."""
+"""Has the sidecar save the files that calls have left, by the rules of every command."""
 
 from __future__ import annotations
 
-import functools
-import hashlib
 import os
-import stat
-import time
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from grey.client import downloaded
-from grey.errors import GreyError
-from grey.files.landing import Landing
-from grey.files.merkle import Merkle
-from grey.output_archive import output_entries
-from grey.worker.formats import KEPT_RESULT, RESULT
-
-from .results import Place
+from grey.errors import ConflictError
+from grey.frames import error_of, warn
+from grey.shipping.values import InFile
 
 if TYPE_CHECKING:
-    from pathlib import Path
+    from collections.abc import Sequence
 
-    from grey.client import Client
-    from grey.files.originals import Originals
-    from grey.types import FileStatus
-
-# An empty file of this name stands for an empty directory in a list of files.
-DIRECTORY_MARK = ".grey-directory"
-KEPT_POLL_SECONDS = 0.2
+    from grey.shipping.snapshots import Snapshot
+    from grey.shipping.values import Value
+    from grey.sidecar import Response
+    from grey.transport import Transport
 
 
-def kept_place(client: Client, task: str, originals: Originals) -> Place:
-    """Wait until the files of a cancelled call have arrived, or are lost with its worker."""
-    client.wait_task(task)
-    while (status := client.task(task)).get("awaits_files"):
-        time.sleep(KEPT_POLL_SECONDS)
-    # The task may have finished just before its cancel.
-    if not (kept := status.get("kept") or status.get("result")):
-        return Place(task)
-    files = [file for file in kept["files"] if file["path"] not in (RESULT, KEPT_RESULT)]
-    directory = kept.get("directory")
-    return Place(task, files, directory["digest"] if directory else None, originals)
+class Left(NamedTuple):
+    """The files that a call has left."""
+
+    snapshot: Snapshot
+    submitted_ns: int
+    name: str
+    """The name of its directory in `grey-kept`, if calls conflict."""
+    source: bytes | Value | str
+    """The list that its process has sent, or the task whose result has them."""
 
 
-def save_files(client: Client, place: Place, top: Path) -> list[Path]:
-    """Write the files below a directory, and return their paths."""
-    with Landing(top, place.originals) as landing:
-        if place.directory:
-            downloaded(functools.partial(save_directory, client, place, landing))
-        # A local symlink stays if the file behind it is the same in the end, so that one comes first.
-        for file in sorted(place.files, key=lambda file: (top / path_of(file)).is_symlink()):
-            downloaded(functools.partial(save_file, client, place.task, file, landing))
-    return list(landing.saved)
-
-
-def path_of(file: FileStatus) -> str:
-    """The exact path of a listed file, also if it is not UTF-8."""
-    return os.fsdecode(bytes.fromhex(exact)) if (exact := file.get("path_hex")) else file["path"]
-
-
-def save_file(client: Client, task: str, file: FileStatus, landing: Landing) -> None:
-    """Save a file of the result's list."""
-    parent, _, name = (path := path_of(file)).rpartition("/")
-    if parent and name == DIRECTORY_MARK and not (file["size_bytes"] or file["executable"]):
-        landing.directory(parent)
-        return
-    pieces = client.transport.request("GET", f"/v1/tasks/{task}/outputs/{file['number']}").pieces()
-    landing.file(path, pieces, file["digest"], is_executable=file["executable"])
-
-
-def save_directory(client: Client, place: Place, landing: Landing) -> None:
-    """Save a result that is a directory, and compare it with its digest."""
-    merkle = Merkle()
-    for member, pieces in output_entries(client.transport, place.task):
-        path, is_executable = os.fsencode(member.name), bool(member.mode & stat.S_IXUSR)
-        if member.isdir():
-            landing.directory(member.name)
-            merkle.add_directory(path)
-        elif member.issym():
-            landing.link(member.name, member.linkname)
-            merkle.add_link(path, os.fsencode(member.linkname))
-        elif member.name in (RESULT, KEPT_RESULT):
-            digest = hashlib.sha256()
-            for piece in pieces:
-                digest.update(piece)
-            merkle.add_file(path, digest.hexdigest(), member.size, is_executable=is_executable)
+def save(transport: Transport, calls: Sequence[Left], **place: object) -> Response:
+    """Save the files of calls with the same snapshot."""
+    described = []
+    for call in calls:
+        one: dict[str, object] = {"name": call.name, "submitted_ns": call.submitted_ns}
+        if isinstance(call.source, bytes):
+            one["size_bytes"] = len(call.source)
+        elif isinstance(call.source, InFile):
+            one["path"] = call.source.path
         else:
-            saved = landing.file(member.name, pieces, None, is_executable=is_executable)
-            merkle.add_file(path, *saved, is_executable=is_executable)
-    if merkle.finish() != place.directory:
-        raise GreyError(f"the files of task {place.task} do not match the digest in its result")
+            one["task"] = call.source
+        described.append(one)
+    # A later snapshot with the same files can replace it at any time.
+    state = calls[0].snapshot.state
+    request = {"call": "save", "snapshot": state.path, "calls": described, **place}
+    return transport.call(request, lambda: [call.source for call in calls if isinstance(call.source, bytes)])
+
+
+def path_of(name: Sequence[int]) -> Path:
+    """A path in an answer, which need not be UTF-8."""
+    return Path(os.fsdecode(bytes(name)))
+
+
+def conflicts_in(pairs: Sequence[Any]) -> dict[Path, Path]:
+    """The local paths in an answer, each with the place of the call's version."""
+    return {path_of(local): path_of(kept) for local, kept in pairs}
+
+
+def save_files(transport: Transport, left: Left, directory: Path) -> list[Path]:
+    """Write the files of one call below a directory, and return their paths."""
+    setup = left.snapshot.setup
+    start = setup.members.get("workdir", "")
+    whole = directory.absolute()
+    response = save(transport, [left], directory=str(whole), start=start, patterns=setup.outputs or ["**"])
+    for notice in response.notices:
+        warn(notice["text"])
+    for failure in response.answer["failures"].values():
+        raise error_of(failure)
+    if conflict := response.answer["conflict"]:
+        conflicts = conflicts_in(response.answer["conflicts"]).items()
+        given = {directory / local.relative_to(whole): directory / kept.relative_to(whole) for local, kept in conflicts}
+        raise ConflictError(str(error_of(conflict)), given)
+    return [directory / path_of(name) for name in response.answer["saved"]]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
+import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
+from grey.futures.saving import Left
 from grey.shipping.packed import Packed
 
 if TYPE_CHECKING:
@@ -14,16 +17,14 @@ if TYPE_CHECKING:
     from grey.futures.callbacks import Callbacks
     from grey.futures.future import Future
     from grey.futures.mapped import MappedCall
-    from grey.inputs.snapshots import Snapshot
-    from grey.options import Options
-    from grey.shipping.bundle import BundleFile
     from grey.shipping.pickling import Finish
     from grey.shipping.places import Source
+    from grey.shipping.snapshots import Series, Setup, Snapshot
     from grey.shipping.values import Value
 
-    from .environments import Environment
-
 MAX_NAME_BYTES = 128
+
+_results = itertools.count(1)
 
 
 class Origin(Protocol):
@@ -33,48 +34,36 @@ class Origin(Protocol):
     callbacks: Callbacks
     labels: dict[str, str]
     echo: bool
+    is_in_block: bool
 
     def job_name(self, function: Function) -> str: ...
     def session_ended(self) -> None: ...
 
 
-class Surroundings(NamedTuple):
-    """What the tasks of a function see."""
-
-    python: str
-    members: dict[str, Any]
-    variables: dict[str, str]
-    partial: dict[str, dict[str, bytes]]
-    """`Bundle.partial` at their creation. Calls use the uploaded copy of such a package only while it is current."""
-
-
-class Workplace(NamedTuple):
-    """The modules and the surroundings with which a task starts."""
-
-    files: list[BundleFile]
-    surroundings: Surroundings
-
-
 class Function(NamedTuple):
-    """A pickled function with the options of its calls."""
+    """A pickled function, with the options and the files of its calls."""
 
     name: str
     packed: Packed
     key: bytes
-    options: Options
-    finish: Finish | None = None
+    finish: Finish | None
     """Completes the pickles of its arguments."""
-    initializer: Packed | None = None
+    initializer: Packed | None
+    series: Series
+    snapshot: Snapshot
+    submitted_ns: int
+    """The time of `snapshot`."""
     chunksize: int = 1
-    files: Snapshot | None = None
-    submitted_ns: int = 0
-    """The time of `files`."""
-    environment: Environment | None = None
 
     @property
-    def place(self) -> object:
-        """Equal for functions whose calls can share a process or a job."""
-        return self.options.key, self.files, self.environment
+    def setup(self) -> Setup:
+        """The same for functions whose calls can share a process."""
+        return self.snapshot.setup
+
+    def renewed(self) -> Function:
+        """The function with the local files and the variables as they are now."""
+        now_ns = time.time_ns()
+        return self._replace(snapshot=self.series.take(self.key, self.packed), submitted_ns=now_ns)
 
 
 @dataclass(eq=False, slots=True)
@@ -88,6 +77,8 @@ class Call:
     """Calls with the same number, other than 0, share a copy of their function."""
     sources: Mapping[str, Source] | None = None
     """The places that the code in its task lacks."""
+    failures: int = 0
+    """The retries that it has used in processes."""
 
     @property
     def dependencies(self) -> list[Any]:
@@ -107,6 +98,12 @@ class Call:
         yield from self.function.packed.values()
         if isinstance(self.arguments, Packed):
             yield from self.arguments.values()
+
+
+def left_by(function: Function, task: str, source: bytes | Value | None = None) -> Left:
+    """The files of a call in a task: those in a list, or else those in the task's result."""
+    name = task if source is None else f"{task}-{next(_results)}"
+    return Left(function.snapshot, function.submitted_ns, name, task if source is None else source)
 
 
 def batch_of(

@@ -21,8 +21,10 @@ from .tasks import TaskBuilder, lifetime
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+    from grey.shipping.snapshots import Setup
     from grey.types import TaskRequest
 
+    from .returns import Returns
     from .room import Room
     from .single import SingleCalls
     from .state import State
@@ -42,6 +44,9 @@ START_SECONDS = 1.0
 POLL_SECONDS = 0.25
 # The upload of a value waits up to this time for a running process to get it. Side by side, both would arrive late.
 HEAD_START_SECONDS = 1.0
+FIRST_RETRY_SECONDS = 0.1
+MAX_RETRY_SECONDS = 30.0
+MAX_DOUBLINGS = 10
 
 
 class Pool:
@@ -56,12 +61,14 @@ class Pool:
         submitter: Submitter,
         room: Room,
         single: SingleCalls,
+        returns: Returns,
         log: WaitLog,
     ) -> None:
         self.executor = executor
         self.state = state
         self.builder = builder
         self.submitter = submitter
+        self.returns = returns
         self._room = room
         self._single = single
         self._log = log
@@ -70,23 +77,25 @@ class Pool:
         # The queues for which a job is being submitted, with the number of its tasks.
         self._starting: dict[Queue, int] = {}
         self._uploads: set[cancellation.Cancellation] = set()
-        # The options whose tasks take no connection.
-        self._unserved: set[str] = set()
+        # The setups whose tasks take no connection.
+        self._unserved: set[Setup] = set()
         self._thread: threading.Thread | None = None
         self._next_poll = 0.0
         self.owed = 0
         """How many processes should end for other tenants. The first ones that are between calls do."""
         self.copied_up: set[str] = set()
         """The inputs that calls open for writing. New processes do so before they record the times of their files."""
+        self.copies_more = False
+        """Whether calls change files of which a process keeps no copies by default."""
 
     def accept(self, calls: Sequence[Call], *, has_results: bool = False) -> None:
         """Queue calls of one function. Only a single call may have results among its arguments."""
         function = calls[0].function
         results = {value for value in calls[0].values() if value.stored} if has_results else set()
         stored = sorted(results, key=lambda value: value.number)[:MAX_INPUT_VALUES]
-        key = function.place, *stored
+        key = function.setup, *stored
         with self.state.changed:
-            if function.options.needs_own_task or function.options.key in self._unserved:
+            if function.setup.needs_own_task or function.setup in self._unserved:
                 self._single.queue(calls)
                 return
             if (queue := self._queues.get(key)) is None:
@@ -110,6 +119,14 @@ class Pool:
                 queue.add(waiting, is_first=True)
                 self.state.changed.notify_all()
 
+    def retry(self, call: Call) -> None:
+        """Run a failed call again after a pause, which grows as that of a task does."""
+        call.failures += 1
+        seconds = min(FIRST_RETRY_SECONDS * 2 ** min(call.failures - 1, MAX_DOUBLINGS), MAX_RETRY_SECONDS)
+        timer = threading.Timer(seconds, self.accept, [[call]], {"has_results": True})
+        timer.daemon = True
+        timer.start()
+
     def run_alone(self, calls: Sequence[Call]) -> None:
         """Give each call a task of its own."""
         for call in calls:
@@ -120,7 +137,7 @@ class Pool:
         """Give the calls with these options tasks of their own, because a process cannot serve them."""
         with self.state.changed:
             if not queue.processes:
-                self._unserved.add(queue.function.options.key)
+                self._unserved.add(queue.function.setup)
                 self._single.queue(queue.take_all())
 
     def remove(self, process: Process) -> None:
@@ -220,7 +237,7 @@ class Pool:
         if not queue.calls or is_served or self._coming(queue):
             return
         chunks = -(-len(queue.calls) // queue.calls[0].function.chunksize)
-        most = min(self._room.size(queue.function.options) or sys.maxsize, MAX_PROCESSES)
+        most = min(self._room.size(queue.function.setup) or sys.maxsize, MAX_PROCESSES)
         if (count := min(chunks, len(own) or FIRST_PROCESSES, most - len(own), self.state.room)) > 0:
             self._starting[queue] = count
             self.state.tasks += count
@@ -239,7 +256,7 @@ class Pool:
                 is_due = not queue.calls and (is_limited or now > process.created_at + START_SECONDS)
             elif process.idle_since and not queue.calls:
                 is_due = now > process.idle_since + (WANTED_IDLE_SECONDS if is_wanted else IDLE_SECONDS)
-                is_due |= bool(queue.function.files and queue.function.files.is_superseded)
+                is_due |= queue.function.setup.is_superseded
             else:
                 is_due = is_wanted and now > process.connected_at + TURN_SECONDS
             if is_due or self.state.is_over:
@@ -290,13 +307,14 @@ class Pool:
             self.state.changed.wait_for(
                 lambda: not any(one.arriving in values for one in self._of(queue)), HEAD_START_SECONDS
             )
-        timeout_ms, starts = self._room.timeout_ms(function.options), list[Start]()
-        task_timeout_ms, age = lifetime(timeout_ms, self._room.max_timeout_ms(function.options))
+        timeout_ms, starts = self._room.timeout_ms(function.setup), list[Start]()
+        task_timeout_ms, age = lifetime(timeout_ms, self._room.max_timeout_ms(function.setup))
 
         def requests() -> list[TaskRequest]:
-            starts.append(Start(self.builder.workplace(function), values, timeout_ms, submissions, wanted_at, age))
+            files = self.builder.bundle.files()
+            starts.append(Start(function, files, values, timeout_ms, submissions, wanted_at, age))
             with self._until_over():
-                request = self.builder.process(function, starts[-1].workplace, values, timeout_ms)
+                request = self.builder.process(function, files, values, timeout_ms)
             request["timeout_ms"] = task_timeout_ms
             return [{**request, "count": count} if count > 1 else request]
 

@@ -11,21 +11,25 @@ import time
 import weakref
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
-from grey import programs
-from grey.errors import BrokenConnectionError, CallError, GreyError, RefusedError, UnreachableError
-from grey.futures.results import Output, Place
+from grey.errors import BrokenConnectionError, GreyError, RefusedError, UnreachableError
+from grey.futures.results import Place
+from grey.programs import Program
 from grey.worker import formats
 from grey.worker.formats import MESSAGE, NUMBERS, PROGRESS, PROTOCOL, message
 
-from .calls import Call, Origin, Workplace, batch_of
-from .records import EndedTaskReader, RecordReader, exit_reason, loaded, settle, without_result
+from .calls import Call, Function, Origin, batch_of
+from .endings import Ending, Endings
+from .following import Following
+from .records import EndedTaskReader, RecordReader, loaded, settle
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from grey.shipping.bundle import BundleFile
     from grey.shipping.values import Value
 
     from .queues import Queue
+    from .returns import Returns
     from .state import State
     from .submission import Submitter
     from .tally import Tally
@@ -43,7 +47,6 @@ MAX_REFUSALS = 8
 ENDED_STATES = ("completed", "failed", "cancelled")
 # The exit codes of a supervisor whose last call has its record.
 ORDERLY = (0, 1, 70, 124)
-SIGNAL_EXIT_CODE = 128
 
 
 class Owner(Protocol):
@@ -53,10 +56,13 @@ class Owner(Protocol):
     state: State
     builder: TaskBuilder
     submitter: Submitter
+    returns: Returns
     owed: int
     copied_up: set[str]
+    copies_more: bool
 
     def give_back(self, queue: Queue, calls: Sequence[Call]) -> None: ...
+    def retry(self, call: Call) -> None: ...
     def run_alone(self, calls: Sequence[Call]) -> None: ...
     def without_processes(self, queue: Queue) -> None: ...
     def remove(self, process: Process) -> None: ...
@@ -65,7 +71,8 @@ class Owner(Protocol):
 class Start(NamedTuple):
     """What the processes of one job start with."""
 
-    workplace: Workplace
+    function: Function
+    files: list[BundleFile]
     values: Sequence[Value]
     timeout_ms: int
     submissions: int
@@ -88,14 +95,17 @@ class Process:
         self.tally = tally
         self._wanted_at = start.wanted_at
         self._max_age_seconds = start.max_age_seconds
-        self._workplace, self._timeout_ms, self._checked = start.workplace, start.timeout_ms, start.submissions
+        self._files = start.files
+        self._checked = start.submissions
+        self._following = Following(start.function)
+        self._endings = Endings(task, pool.returns, pool.retry, start.timeout_ms)
         self.created_at = time.monotonic()
         self.connected_at: float | None = None
         self.idle_since: float | None = None
         self.is_retired = False
         self._is_cancelled = False
         self._attempt = 0
-        self._program: programs.Program | None = None
+        self._program: Program | None = None
         self._sending = threading.Lock()
         # The large values that it has, and those of them that are inputs of its task.
         self._values = {value.number: weakref.ref(value) for value in start.values}
@@ -110,8 +120,9 @@ class Process:
         self._reader = RecordReader(pool.state)
         self._ends = (0, 0)
         self._place = Place(task)
-        # A call that needs the end of the task, with the kind and the body of its record and with its output.
-        self._last: tuple[Call, bytes, Any, Output] | None = None
+        # A call that needs the end of the task.
+        self._last: Ending | None = None
+        self._was_stopped = False
         self._decoders = [codecs.getincrementaldecoder("utf-8")("replace") for _ in range(2)]
         self.thread = threading.Thread(target=self._run, name="grey-process", daemon=True)
 
@@ -170,7 +181,7 @@ class Process:
         with self._state.changed:
             # Another process would meet the same error.
             waiting = [] if self.connected_at else self.queue.take_all()
-        for call in [*self.calls, *waiting, *(self._last or ())[:1]]:
+        for call in [*self.calls[self._ended :], *waiting, *(self._last or ())[:1]]:
             call.future.end(error=error)
         with contextlib.suppress(GreyError):
             self._client.cancel_task(self.task)
@@ -227,7 +238,7 @@ class Process:
 
     def _greet(self) -> None:
         """Open a connection, and learn which batch the process has."""
-        self._program = programs.start(self._client.transport, self.task, None)
+        self._program = Program(self._client.transport, self.task, None)
         self._send(message(formats.HELLO, pickle.dumps((self._reader.offset, self._pool.executor.echo), PROTOCOL)))
         while self._receive() != formats.STATE:
             pass
@@ -276,7 +287,7 @@ class Process:
 
     def _is_spent(self) -> bool:
         """Whether a further call would have too little of the task's time or output limit."""
-        limit = self.queue.function.options.members["output_limit_bytes"]
+        limit = self.queue.function.setup.members["output_limit_bytes"]
         is_full = formats.OUTPUT_PARTS * (self._reader.offset + sum(self._ends)) >= limit
         return bool(is_full) or time.monotonic() > (self.connected_at or 0) + self._max_age_seconds
 
@@ -286,7 +297,7 @@ class Process:
             return False
         self._checked = submissions
         try:
-            return self._pool.builder.bundle.files() != self._workplace.files
+            return self._pool.builder.bundle.files() != self._files
         except (GreyError, OSError):  # The calls get the reason from the start of the next process.
             return True
 
@@ -305,7 +316,7 @@ class Process:
                 else:
                     self.queue.arrived.wait()
             self.idle_since = None
-        if self.calls and self._is_outdated():
+        if self.calls and (self._is_outdated() or not self._following.head_for(self.calls[0].function)):
             self.retire()
             self._give_back(0)
         if not self.calls:
@@ -340,6 +351,9 @@ class Process:
         settings = self._pool.builder.settings(function, number_of, is_single=False) if self._batch == 1 else None
         if settings:
             settings["copied_up"] = list(self._pool.copied_up)
+            settings["copies_more"] = self._pool.copies_more
+        changes = self._following.changes(number_of)
+        attempts = {position: call.failures + 1 for position, call in enumerate(self.calls) if call.failures}
         functions, calls = batch_of(self.calls, number_of)
         for number, value in needed.items():
             if number not in self._values:
@@ -347,7 +361,7 @@ class Process:
         dropped = [number for number, value in self._values.items() if value() is None]
         for number in dropped:
             del self._values[number]
-        batch = pickle.dumps((settings, dropped, functions, calls), PROTOCOL)
+        batch = pickle.dumps((settings, dropped, changes, functions, calls, attempts), PROTOCOL)
         kind = formats.CHUNK if self.calls[0].chunk else formats.BATCH
         self._send(message(kind, NUMBERS.pack(self._batch, len(calls)) + batch))
 
@@ -376,6 +390,7 @@ class Process:
             self._sent_batch, allowed, self._is_ready, is_spent = PROGRESS.unpack(content)
             if is_spent:
                 self._pool.copied_up.update(self._reader.retimed)
+                self._pool.copies_more |= self._reader.needs_copies
                 self.retire()
             if self._sent_batch == self._batch and allowed < len(self.calls):
                 self._give_back(allowed)
@@ -387,30 +402,35 @@ class Process:
         return bytes(kind)
 
     def _read_records(self, piece: bytes) -> None:
-        for kind, body, traceback, out, err in self._reader.feed(piece):
+        reader = self._reader
+        for kind, body, traceback, out, err in reader.feed(piece):
             call, output = self.calls[self._ended], ((self._ends[0], out), (self._ends[1], err))
             self._ended, self._ended_in_all, self._ends = self._ended + 1, self._ended_in_all + 1, (out, err)
             if kind != formats.STOPPED:
                 self.tally.count(call.function.name, has_failed=kind not in (formats.VALUE, formats.KEPT))
-            if kind in (formats.VALUE, formats.EXCEPTION):
+            if kind == formats.VALUE and not (reader.carried or reader.has_files_in_task):
                 settle(call, body, traceback, output, self._place)
                 continue
-            self.retire()
+            ending = Ending(
+                call, kind, loaded(body) if kind == formats.DIED else body, traceback, output, reader.carried
+            )
+            reader.carried = []
             call.future.output = output
-            if kind == formats.TIMED_OUT:
-                text = (
-                    f"the call of `{call.function.name}` ran longer than its timeout of {self._timeout_ms / 1000:g} s"
-                )
-                call.future.end(error=CallError(text, self.task, "timed_out", 124))
-            elif kind != formats.STOPPED:
-                self._last = call, kind, loaded(body) if kind == formats.DIED else None, output
+            if kind in (formats.VALUE, formats.EXCEPTION) and not reader.has_files_in_task:
+                self._endings.end(ending)
+                continue
+            self.retire()
+            if kind == formats.STOPPED:
+                self._was_stopped = True
+            else:
+                self._last = ending
         self._note_output()
 
     def _end(self) -> None:
-        """Wait for the end of the task, and deal with the calls that it has left."""
+        """Wait for the end of the task, and deal with the calls and the files that it has left."""
         was_retired = self.is_retired
         self.retire()
-        while not (self._is_cancelled or self._state.is_over):
+        while not (self._is_cancelled or (self._state.is_over and not self._has_own_files())):
             found = self._ask(lambda: self._client.ended_tasks([self.task], wait=MAX_WAIT, with_content=True))
             for entry in found["ended"]:
                 self._read_end(
@@ -419,15 +439,18 @@ class Process:
                 return
         self._give_back(self._ended)
 
+    def _has_own_files(self) -> bool:
+        """Whether its result has files that belong to no call. A stopped call would have mixed its own with them."""
+        return self._reader.has_own_files and not self._was_stopped and self.queue.function.setup.outputs is None
+
     def _read_end(self, ended: EndedTaskReader, *, was_retired: bool) -> None:
         # The connection may have broken before the last records.
         for piece in ended.records(self._reader.offset) if self.calls[self._ended :] else ():
             self._read_records(piece)
-        python = self._workplace.surroundings.python
         if ended.is_cancelled or ended.cannot_start:
             with self._state.changed:
-                calls = [*self.calls, *(self._last or ())[:1], *self.queue.take_all()]
-            error = None if ended.is_cancelled else ended.error(self.queue.function, python)
+                calls = [*self.calls[self._ended :], *(self._last or ())[:1], *self.queue.take_all()]
+            error = None if ended.is_cancelled else ended.error(self.queue.function)
             for call in calls:
                 call.future.end(error=error) if error else call.future.cancel_here()
             return
@@ -436,26 +459,18 @@ class Process:
             self._pool.without_processes(self.queue)
         is_orderly = ended.outcome == "exited" and ended.exit_code in ORDERLY
         if self._last:
-            call, _, data, output = self._last
-            if (kept := ended.kept()) is not None:
-                settle(call, kept, "", output, self._place)
-            elif is_orderly and data:
-                # The end of the stream can have the output of earlier calls.
-                (code, tail), (begin, end) = data, output[1]
-                errors = tail[max(0, len(tail) - ((end or 0) - begin)) :]
-                outcome, exit_code = ("signaled", SIGNAL_EXIT_CODE - code) if code < 0 else ("exited", code)
-                text = without_result(call.function, exit_reason(code), errors)
-                call.future.end(error=CallError(text, self.task, outcome, exit_code))
-            else:
-                self._interrupted(call, ended, is_first=self._ended_in_all == 1)
+            if not self._endings.end_last(self._last, ended, self._state, is_orderly=is_orderly):
+                self._interrupted(self._last.call, ended, is_first=self._ended_in_all == 1)
         elif not is_orderly and (running := self.calls[self._ended : self._ended + 1]):
             self._ended += 1
             self._interrupted(running[0], ended, is_first=not self._ended_in_all)
+        elif self._has_own_files() and ended.has_files:
+            self._endings.return_own_files(self._following.function)
         self._give_back(self._ended)
 
     def _interrupted(self, call: Call, ended: EndedTaskReader, *, is_first: bool) -> None:
         """The cluster has ended the task during a call. The earlier calls or the worker may be to blame."""
         if is_first and ended.outcome in ("out_of_memory", "output_limit"):
-            call.future.end(error=ended.error(call.function, self._workplace.surroundings.python))
+            self._endings.fail(call, ended, ended.error(call.function))
         else:
             self._pool.run_alone([call])

@@ -65,12 +65,20 @@ class Queue:
         self.arrived.notify(len(calls))
 
     def take(self, most: int) -> list[Call]:
-        """The next batch of a process: a chunk, or up to so many calls and no more than its part of those that wait."""
+        """The next batch of a process: a chunk, or up to so many calls and no more than its part of those that wait.
+
+        Its calls have the same files.
+        """
         self.drop_ended()
-        chunk = self.calls[0].chunk if self.calls else 0
+        if not self.calls:
+            return []
+        chunk = self.calls[0].chunk
+        snapshot = self.calls[0].function.snapshot
         most = MAX_BATCH_CALLS if chunk else min(most, MAX_BATCH_CALLS, -(-len(self.calls) // max(1, self.processes)))
         batch, size = list["Call"](), 0
         while self.calls and self.calls[0].chunk == chunk and size < MAX_BATCH_BYTES and len(batch) < most:
+            if self.calls[0].function.snapshot is not snapshot:
+                break
             if not (call := self.calls.popleft()).future.done():
                 batch.append(call)
                 size += size_of(call.arguments)

@@ -2,42 +2,42 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
-import functools
 import logging
 import pickle
 import re
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from grey.client import downloaded, small_content
 from grey.errors import CallError, GreyError
 from grey.futures.hints import with_places
 from grey.futures.results import Outcome, Output, Place, Stored
-from grey.futures.saving import path_of
 from grey.notes import is_incomplete
-from grey.output_archive import output_entries
-from grey.shipping.blobs import Reference
 from grey.shipping.places import LINE, Source, located
-from grey.shipping.values import InCluster, InFile, Value
+from grey.shipping.values import InCluster, InFile, Reference, Value
 from grey.worker.formats import (
     BROKEN,
     CANNOT_START,
     ENDINGS,
+    FILES,
+    FILES_IN_TASK,
     KEPT_RESULT,
     LARGE_BYTES,
     LOG,
+    OWN_FILES,
     RECORD,
     RESULT,
     SPENT,
     TRACEBACK,
-    WRITTEN,
+    WARNING,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
 
     from grey.client import Client
-    from grey.types import EndedTask, FileStatus
+    from grey.types import EndedTask
 
     from .calls import Call, Function
     from .state import State
@@ -70,6 +70,11 @@ class RecordReader:
         self._traceback = ""
         self.retimed: list[str] = []
         """Inputs whose new time has ended the process, and which may have no other change."""
+        self.needs_copies = False
+        """Whether the process has ended because it had no copy of a file."""
+        self.carried: list[bytes | Value] = []
+        """The lists of files that belong to the next call that ends."""
+        self.has_files_in_task = self.has_own_files = False
 
     def feed(self, piece: bytes) -> Iterator[tuple[bytes, bytes | Value, str, int, int]]:
         """For each call that ends in a piece: the kind and body of its record, its traceback, and its streams' ends."""
@@ -77,6 +82,8 @@ class RecordReader:
             if kind in ENDINGS:
                 traceback, self._traceback = self._traceback, ""
                 yield kind, body, traceback, out, err
+            elif kind == FILES:
+                self.carried.append(body)
             else:
                 self._note(kind, loaded(body))
 
@@ -86,11 +93,11 @@ class RecordReader:
         while True:
             if self._large:
                 (kind, out, err), file = self._large
-                written = file.writer.write(memoryview(content)[place : place + self._missing])
+                with Path(file.path).open("ab") as writer:
+                    written = writer.write(memoryview(content)[place : place + self._missing])
                 place, self._missing = place + written, self._missing - written
                 if self._missing:
                     break
-                file.writer.close()
                 self._large = None
                 yield kind, file, out, err
             if (begin := place + RECORD.size) > len(content):
@@ -112,14 +119,14 @@ class RecordReader:
             logger = logging.getLogger(data["name"])
             if logger.isEnabledFor(data["levelno"]):
                 logger.handle(logging.makeLogRecord(data))
-        elif kind == WRITTEN and self._state.is_first_warning(kind, data[0]):
-            text = "`%s` wrote %s, which its worker deletes; keep files with grey.Options(outputs=%r) and save_files()"
-            LOGGER.warning(text, data[0], ", ".join(data[1]), data[1][:1])
-        elif kind == SPENT and data[2]:
-            self.retimed = data[2]
-        elif kind == SPENT and self._state.is_first_warning(kind, data[0]):
-            advice = "write files that calls share in an `initializer`, and others in a tempfile.TemporaryDirectory()"
-            LOGGER.warning("`%s` %s, so the next call needs a new process; %s", *data[:2], advice)
+        elif kind == WARNING and self._state.is_first_warning(data[1], data[0]):
+            LOGGER.warning("`%s` %s", data[0], data[2])
+        elif kind == SPENT:
+            self.retimed, self.needs_copies = data
+        elif kind == FILES_IN_TASK:
+            self.has_files_in_task = True
+        elif kind == OWN_FILES:
+            self.has_own_files = True
         elif kind == BROKEN:
             self._state.broken = with_places(data, self._sources)
             self._state.fail_all(self._state.broken_error())
@@ -131,6 +138,11 @@ def settle(call: Call, body: bytes | Value, traceback: str, output: Output, plac
         call.future.settle(Outcome(output, traceback), body, place)
     else:
         call.future.settle_stored(Stored(body, output), place)
+
+
+def after_saving(call: Call, end: Callable[[], None]) -> Callable[[Exception | None], None]:
+    """The function that ends a call once its files are saved, or with the reason why they are not."""
+    return lambda error: call.future.end(error=error) if error else end()
 
 
 class EndedTaskReader:
@@ -146,12 +158,11 @@ class EndedTaskReader:
         self.is_cancelled = entry["state"] == "cancelled"
         self.outcome: str | None = result["outcome"] if result else None
         self.exit_code: int | None = result["exit_code"] if result else None
-        self._files = {path_of(file): file for file in result["files"]} if result else {}
+        self._files = {file["path"]: file for file in result["files"]} if result else {}
         self._message = result.get("message", "") if result else ""
         self._is_incomplete = is_incomplete(result) if result else False
-        directory = result.get("directory") if result else None
-        self.directory = directory["digest"] if directory else None
-        """The digest of a result that has a directory instead of a list of files."""
+        # Such a result has no list of its files.
+        self._is_directory = bool(result and result.get("directory"))
 
     @property
     def cannot_start(self) -> bool:
@@ -161,21 +172,21 @@ class EndedTaskReader:
     @property
     def is_small(self) -> bool:
         """Whether `records` needs no download."""
-        if self.directory:
+        if self._is_directory:
             return False
         return RESULT not in self._files or RESULT in (self._entry.get("content") or {}).get("files", {})
 
     @property
-    def own_files(self) -> list[FileStatus]:
-        """The files that its call has kept."""
-        return [file for path, file in self._files.items() if path not in (RESULT, KEPT_RESULT)]
+    def has_files(self) -> bool:
+        """Whether it has kept more than the results of calls."""
+        return self._is_directory or bool(self._files.keys() - {RESULT, KEPT_RESULT})
 
     def records(self, offset: int = 0) -> Iterator[bytes]:
         """The result file from an offset on."""
         if RESULT in self._files and self._files[RESULT]["size_bytes"] <= offset:
             return
         if RESULT in self._files and self.is_small:
-            yield small_content((self._entry.get("content") or {})["files"][RESULT])[offset:]
+            yield base64.b64decode((self._entry.get("content") or {})["files"][RESULT])[offset:]
             return
         for piece in value.pieces() if (value := self._value(RESULT)) else ():
             yield piece[offset:]
@@ -186,20 +197,14 @@ class EndedTaskReader:
         return self._value(KEPT_RESULT)
 
     def _value(self, name: str) -> Value | None:
-        if self.directory:
-            extract = functools.partial(self._extracted, name)
-            return self._submitter.patiently(lambda: downloaded(extract))
-        return self._in_cluster(name) if name in self._files else None
-
-    def _extracted(self, name: str) -> InFile | None:
-        """Download a file of a directory. The cluster serves no single one."""
-        with contextlib.closing(output_entries(self._client.transport, self.task)) as entries:
-            for member, pieces in entries:
-                if member.name == name:
-                    with (file := InFile(member.size)).writer:
-                        file.writer.writelines(pieces)
-                    return file
-        return None
+        if not self._is_directory:
+            return self._in_cluster(name) if name in self._files else None
+        file = InFile()
+        request = {"call": "download", "task": self.task, "attempt": None, "file": name, "path": file.path}
+        if self._submitter.patiently(lambda: self._client.transport.call(request)).answer["is_executable"] is None:
+            return None
+        file.size = Path(file.path).stat().st_size
+        return file
 
     def _in_cluster(self, name: str) -> InCluster:
         task, file, client, submitter = self.task, self._files[name], self._client, self._submitter
@@ -229,12 +234,12 @@ class EndedTaskReader:
 
     def error_of_files(self, function: Function) -> CallError | None:
         """The error of a call that has returned, if its task could not keep all of its files."""
-        if not function.options.outputs or self.outcome not in ("output_limit", "output_refused"):
+        if function.setup.outputs == [] or self.outcome not in ("output_limit", "output_refused"):
             return None
         text = f"`{function.name}` has returned, but its files are incomplete: {self._message}"
         return CallError(text, self.task, self.outcome, self.exit_code)
 
-    def error(self, function: Function, python: str, sources: Mapping[str, Source] | None = None) -> CallError:
+    def error(self, function: Function, sources: Mapping[str, Source] | None = None) -> CallError:
         """The error of a call that has no record."""
         reason = self._entry.get("reason") or self.outcome or self._entry["state"]
         if (self.outcome, self.exit_code) == ("exited", 0):
@@ -242,13 +247,13 @@ class EndedTaskReader:
         if self.outcome == "out_of_memory":
             reason = re.sub(r'`memory = ("[^"]*")` or `--memory [^`]*`', r"`grey.Options(memory=\1)`", reason)
         if self.outcome in NO_PYTHON:
-            reason += f"; {self._builder.advice(function.options, python)}"
+            reason += f"; {self._builder.advice(function.setup)}"
         text = located(without_result(function, reason, self._last_errors()), sources)
         return CallError(text, self.task, self.outcome, self.exit_code)
 
     def _last_errors(self) -> bytes:
         """The end of the task's stderr."""
-        content = small_content((self._entry.get("content") or {}).get("stderr") or "")
+        content = base64.b64decode((self._entry.get("content") or {}).get("stderr") or "")
         size = result["stderr"]["size_bytes"] if (result := self._entry.get("result")) else 0
         if size and not content:
             with contextlib.suppress(GreyError):

@@ -9,7 +9,7 @@ from grey.errors import GreyError, RefusedError
 
 if TYPE_CHECKING:
     from grey.client import Client
-    from grey.options import Options
+    from grey.shipping.snapshots import Setup
     from grey.types import PartitionTerms, TenantDefaults, TenantRoom
 
     from .submission import Submitter
@@ -47,32 +47,33 @@ class Room:
                 self._partitions = self._client.get_capacity(tenant=self._tenant).get("partitions", [])
         self._defaults, self._room = status["defaults"], status.get("room")
 
-    def _amount(self, options: Options, member: str) -> int:
+    def _amount(self, setup: Setup, member: str) -> int:
         default: int = {**USUAL, **(self._defaults or {})}[member]  # type: ignore[assignment]
-        return int(options.members.get(member, default))
+        return int(setup.members.get(member, default))
 
-    def timeout_ms(self, options: Options) -> int:
+    def timeout_ms(self, setup: Setup) -> int:
         """The timeout of a call."""
-        timeout_ms, partition = self._amount(options, "timeout_ms"), self._partition(options)
-        if partition is None or options.timeout is not None:
+        timeout_ms, partition = self._amount(setup, "timeout_ms"), self._partition(setup)
+        if partition is None or "timeout_ms" in setup.members:
             return timeout_ms
         return partition.get("default_timeout_ms") or min(timeout_ms, partition.get("max_timeout_ms") or timeout_ms)
 
-    def max_timeout_ms(self, options: Options) -> int | None:
+    def max_timeout_ms(self, setup: Setup) -> int | None:
         """The longest timeout in the partition of a call."""
-        partition = self._partition(options)
+        partition = self._partition(setup)
         return partition.get("max_timeout_ms") if partition else None
 
-    def _partition(self, options: Options) -> PartitionTerms | None:
-        name = options.partition or options.labels.get("partition")
+    def _partition(self, setup: Setup) -> PartitionTerms | None:
+        constraints = setup.members.get("constraints", {})
+        name = constraints.get("partition") or constraints.get("labels", {}).get("partition")
         return next((one for one in self._partitions if (one["name"] == name if name else one["default"])), None)
 
-    def size(self, options: Options) -> int | None:
-        """The most calls with these options that the workers could run at once, if there are any."""
+    def size(self, setup: Setup) -> int | None:
+        """The most calls with this setup that the workers could run at once, if there are any."""
         if not self._room or not self._room["cpu_millicores"]:
             return None
-        by_cpu = self._room["cpu_millicores"] // max(1, self._amount(options, "cpu_millicores"))
-        return max(1, min(by_cpu, self._room["memory_bytes"] // max(1, self._amount(options, "memory_bytes"))))
+        by_cpu = self._room["cpu_millicores"] // max(1, self._amount(setup, "cpu_millicores"))
+        return max(1, min(by_cpu, self._room["memory_bytes"] // max(1, self._amount(setup, "memory_bytes"))))
 
     def others_wait(self, own_tasks: int) -> bool:
         """Whether more tasks wait for room than so many of the tenant's."""

@@ -13,21 +13,20 @@ from grey.futures.mapped import MappedCall
 
 from .dependencies import when_ready
 from .pool import Pool
+from .returns import Returns
 from .room import Room
 from .single import SingleCalls
 from .submission import Submitter
 from .waits import WaitLog
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable
     from concurrent import futures
 
-    from grey.inputs.snapshots import Snapshots
-    from grey.options import Options
-    from grey.shipping.blobs import OnDisk, Reference
+    from grey.shipping.snapshots import Setup
     from grey.shipping.values import Value
 
-    from .calls import Call, Function, Origin
+    from .calls import Call, Origin
     from .state import State
     from .tasks import TaskBuilder
 
@@ -43,49 +42,25 @@ class Scheduler:
         self._callbacks = executor.callbacks
         submitter, log = Submitter(builder), WaitLog(executor.client)
         self._room = room = Room(executor.client, submitter)
-        self._single = single = SingleCalls(executor, state, builder, submitter, log)
-        self._pool = Pool(executor, state, builder=builder, submitter=submitter, room=room, single=single, log=log)
+        self.returns = Returns(executor)
+        shared: dict[str, Any] = {"builder": builder, "submitter": submitter, "returns": self.returns, "log": log}
+        self._single = SingleCalls(executor, state, **shared)
+        self._pool = Pool(executor, state, room=room, single=self._single, **shared)
         self._recent: deque[list[Value]] = deque(maxlen=RECENT_CALLS)
-        self._submitter, self._uploads = submitter, builder.uploads
-        self._environments = builder.environments
-        self._snapshots: Snapshots | None = None
 
-    def with_files(self, function: Function) -> Function:
-        """The function with the local files and the built environment of its options, as they are now."""
-        options = function.options
-        if options.has_files:
-            function = self._with_snapshot(function)
-        if options.builds_environment:
-            self._check_open()
-            project = function.files.members["directories"][0] if function.files and options.project else None
-            function = function._replace(environment=self._environments.take(options, project))
-        return function
-
-    def _with_snapshot(self, function: Function) -> Function:
-        self._check_open()
-        if self._snapshots is None:
-            from grey.inputs import snapshots  # noqa: PLC0415 - calls lack it, and programs without files need not wait
-
-            with self.state.changed:
-                self._snapshots = self._snapshots or snapshots.Snapshots(self._upload)
-        now_ns = time.time_ns()
-        return function._replace(files=self._snapshots.take(function.options), submitted_ns=now_ns)
-
-    def _upload(self, parts: Mapping[Reference, OnDisk]) -> None:
-        self._submitter.patiently(lambda: self._uploads.ensure(parts))
-
-    def _check_open(self) -> None:
+    def check_open(self) -> None:
+        """Raise an error if the executor takes no further calls."""
         if self.state.broken:
             raise self.state.broken_error()
         if self.state.is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
 
     def accept(self, calls: list[Call]) -> None:
-        """Run calls of one function with the same files, each as soon as the calls among its arguments have ended."""
+        """Run calls of one function with the same setup, each as soon as the calls among its arguments have ended."""
         dependent = [call for call in calls if not isinstance(call.arguments, bytes) and call.dependencies]
         others = set(dependent)
         with self.state.changed:
-            self._check_open()
+            self.check_open()
             self.state.open.update(call.future for call in calls)
             self.state.submissions += 1
             if ready := [call for call in calls if call not in others] if others else calls:
@@ -101,10 +76,10 @@ class Scheduler:
         if not self.state.tasks:
             self._recent.clear()
 
-    def size(self, options: Options) -> int:
+    def size(self, setup: Setup) -> int:
         """How many calls the cluster can run at once. If it does not say, the number of CPUs of this machine."""
         self._room.refresh()
-        return self._room.size(options) or os.cpu_count() or 1
+        return self._room.size(setup) or os.cpu_count() or 1
 
     def is_running(self, future: Future[Any] | MappedCall) -> bool:
         """Whether a call runs in a process, or its own task runs."""
@@ -155,6 +130,7 @@ class Scheduler:
     def let_processes_end(self, timeout: float) -> None:
         """Give the processes a moment to hear of the end of the program. They would hold their room for a while."""
         self._pool.join(timeout)
+        self.returns.join()
 
     def join(self) -> None:
         """Wait for all calls, callbacks and threads, after `shut_down`."""
@@ -162,5 +138,6 @@ class Scheduler:
             self.state.changed.wait_for(lambda: not self.state.open)
         self._pool.join()
         self._single.join()
+        self.returns.join()
         self._callbacks.join()
         self._recent.clear()

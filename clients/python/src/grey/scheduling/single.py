@@ -14,21 +14,21 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from grey.errors import GreyError
-from grey.files.originals import Originals
 from grey.futures.future import Future
 from grey.futures.hints import with_places
 from grey.futures.results import ALL_OUTPUT, Place
 from grey.worker.formats import KEPT
 
-from .calls import Call, Origin, number_of_task
-from .records import EndedTaskReader, RecordReader, settle
+from .calls import Call, Origin, left_by, number_of_task
+from .records import EndedTaskReader, RecordReader, after_saving, settle
+from .returns import Arrival, Returns
 from .running import RunningTasks
 from .submission import Submitter, smaller_size
 from .tally import UNIT
 from .tasks import TaskBuilder, job_size, ranges
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from grey.types import JobCreated
 
@@ -61,13 +61,21 @@ class SingleCalls:
     """Submits a task for each call, and waits for their ends. Its threads start with the first call."""
 
     def __init__(
-        self, executor: Origin, state: State, builder: TaskBuilder, submitter: Submitter, log: WaitLog
+        self,
+        executor: Origin,
+        state: State,
+        *,
+        builder: TaskBuilder,
+        submitter: Submitter,
+        returns: Returns,
+        log: WaitLog,
     ) -> None:
         self._executor = executor
         self._client = executor.client
         self._state = state
         self._builder = builder
         self._submitter = submitter
+        self._returns = returns
         self._log = log
         self.waiting: deque[Call] = deque()
         self._tasks: dict[int, Task] = {}
@@ -105,7 +113,7 @@ class SingleCalls:
 
     def _dispatch(self) -> None:
         while calls := self._next_calls():
-            for _, equal in itertools.groupby(calls, key=lambda call: call.function.place):
+            for _, equal in itertools.groupby(calls, key=lambda call: call.function.snapshot):
                 self._submit(list(equal))
 
     def _next_calls(self) -> list[Call]:
@@ -123,7 +131,7 @@ class SingleCalls:
 
     def _submit(self, calls: list[Call]) -> None:
         """Submit tasks as few jobs, or as more if the tenant's quota allows no job of this size."""
-        name, size = self._executor.job_name(calls[0].function), job_size(calls[0].function.options.members)
+        name, size = self._executor.job_name(calls[0].function), job_size(calls[0].function.snapshot)
         labels = {"unit": UNIT, **self._executor.labels}
         while calls:
             part, rest = calls[:size], calls[size:]
@@ -156,8 +164,8 @@ class SingleCalls:
                 call.future.output = ALL_OUTPUT
                 if isinstance(call.future, Future):
                     call.future.sources = call.sources
-                    if call.function.options.keep_on_cancel:
-                        call.future.kept_originals = originals_of(call)
+                    if call.function.setup.members.get("keep_on_cancel"):
+                        call.future.kept = left_by(call.function, f"t{number}")
             self._state.changed.notify_all()
         if any(call.future.done() for call in calls):
             with contextlib.suppress(GreyError):
@@ -242,39 +250,38 @@ class SingleCalls:
                 with contextlib.suppress(GreyError):
                     text = self._client.logs(ended.task, stream).decode(errors="replace")
                     getattr(sys, stream).write(with_places(text, call.sources))
-            function, reader = call.function, RecordReader(self._state, call.sources)
-            place = Place(ended.task, ended.own_files, ended.directory, originals_of(call))
+            function = call.function
+            files = [left_by(function, ended.task)] if ended.has_files else []
+            place = Place(ended.task, files if function.setup.outputs else ())
             if isinstance(call.future, Future):
                 # A call that crashes or times out keeps its files, too.
                 call.future.place = place
-            # Warnings follow the result, and should be there when the program has it.
-            endings = [ending for piece in ended.records() for ending in reader.feed(piece)]
-            for kind, body, traceback, _, _ in endings:
-                if not traceback and (incomplete := ended.error_of_files(function)):
-                    call.future.end(error=incomplete)
-                    return
-                if function.options.cache and not traceback:
-                    ended.warn_of_cache(self._state, function, body)
-                if function.options.outputs:
-                    ended.warn_of_files(self._state, function)
-                if (result := ended.kept() if kind == KEPT else body) is not None:
-                    settle(call, result, traceback, ALL_OUTPUT, place)
-            if not call.future.done():
-                python = self._builder.surroundings(call.function.options).python
-                call.future.end(error=ended.error(call.function, python, call.sources))
+            end = self._end_of(call, ended, place)
+            if files and function.setup.outputs is None:
+                self._returns.add(Arrival(files[0], function.series, after_saving(call, end)))
+            else:
+                end()
         except Exception as error:  # noqa: BLE001 - the callers get all of them
             call.future.end(error=error)
+
+    def _end_of(self, call: Call, ended: EndedTaskReader, place: Place) -> Callable[[], None]:
+        """Read the result of a task, and return the function that ends its call."""
+        function = call.function
+        reader = RecordReader(self._state, call.sources)
+        # Warnings follow the result, and should be there when the program has it.
+        endings = [ending for piece in ended.records() for ending in reader.feed(piece)]
+        for kind, body, traceback, _, _ in endings:
+            if not traceback and (incomplete := ended.error_of_files(function)):
+                return functools.partial(call.future.end, error=incomplete)
+            if function.setup.is_cached and not traceback:
+                ended.warn_of_cache(self._state, function, body)
+            if function.setup.outputs != []:
+                ended.warn_of_files(self._state, function)
+            if (result := ended.kept() if kind == KEPT else body) is not None:
+                return functools.partial(settle, call, result, traceback, ALL_OUTPUT, place)
+        return functools.partial(call.future.end, error=ended.error(function, call.sources))
 
 
 def any_open(calls: Iterable[Call]) -> bool:
     """Whether one of these calls has not ended."""
     return not all(call.future.done() for call in calls)
-
-
-def originals_of(call: Call) -> Originals:
-    """The local files as they were at the submission of a call."""
-    function = call.function
-    if not (files := function.files):
-        return Originals({}, function.submitted_ns)
-    names_outputs = list(function.options.outputs) != ["**"]
-    return Originals(files.sent, function.submitted_ns, names_outputs, files.ignored)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import functools
 import time
-import uuid
 from typing import TYPE_CHECKING, TypeVar
 
+from grey.client import random_key
 from grey.errors import BrokenConnectionError, RefusedError, UnreachableError
-from grey.transport import retried_by_caller
+from grey.transport import without_wait_for_quota
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -74,20 +74,24 @@ class Submitter:
         is_wanted: Callable[[], bool],
     ) -> JobCreated:
         """Submit tasks as one job. `requests` uploads their content."""
-        key, resends_left = uuid.uuid4().hex, MAX_RESENDS
+        key, resends_left = random_key(), MAX_RESENDS
         while True:
             tasks = self.patiently(requests)
             submit = functools.partial(
                 self._client.submit, tasks, name=name, labels=labels, key=key, refuse_unplaceable=True
             )
             try:
-                with retried_by_caller(QUOTA_CODES):
+                with without_wait_for_quota():
                     return self.patiently(submit, is_wanted)
             except RefusedError as error:
                 field = error.problem.get("field") or ""
                 if error.code == "quota_exceeded" and field.endswith("output_limit_bytes"):
                     fitting = f'output_limit="{fitting_output_limit(error.problem.get("limit") or 0)}"'
                     error.hint = f"each task reserves its output limit; lower it: grey.Options({fitting})"
+                # The servers are of an earlier release.
+                if error.reason == "unknown_field" and self._builder.has_hints:
+                    self._builder.has_hints = False
+                    continue
                 if not (resends_left and error.reason == "blob_not_sent"):
                     raise
             resends_left -= 1

@@ -7,6 +7,7 @@ import ast
 import base64
 import contextlib
 import functools
+import hashlib
 import importlib
 import io
 import operator
@@ -16,6 +17,7 @@ import site
 import sys
 import sysconfig
 import threading
+import time
 import warnings
 import zipfile
 import zipimport
@@ -26,10 +28,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import cloudpickle
 
-from grey.client import digest_of
+from grey.caller import MODULES
 from grey.errors import ConfigurationError
-from grey.files.evidence import Evidence, hashed
-from grey.files.switches import REHASH, switch
 from grey.worker.formats import CANNOT_START, DIRECTORY
 
 from .bytecode import marshalled
@@ -42,20 +42,16 @@ if TYPE_CHECKING:
     from types import CodeType
 
 PACKAGE = Path(__file__).parents[1]
-ONLY_FOR_CALLERS = PACKAGE / "inputs"
 # The launcher has these modules, and the rest of the package does not import them.
-ONLY_IN_LAUNCHER = {
-    PACKAGE / f"worker/{name}.py"
-    for name in ("baseline", "child", "cleaning", "connection", "holdings", "main", "runner", "supervisor", "watching")
-}
+LAUNCHER_MODULES = (
+    "baseline carrying child cleaning connection copies holdings main returning runner supervisor updates watching"
+)
+ONLY_IN_LAUNCHER = {PACKAGE / f"worker/{name}.py" for name in LAUNCHER_MODULES.split()}
 LAUNCHER = f"{DIRECTORY}/calls.py"
-MODULES = "calls.zip"
 # The directory with the `sitecustomize` of cached calls.
 STARTUP = f"{DIRECTORY}/startup"
-# The variable with the directory of the caller's packages, if the task has them.
-PACKAGES = "CALLS_PACKAGES"
-# The variable that is set if the working directory is a project.
-PROJECT = "CALLS_PROJECT"
+# The variable with the directories of the project from which the program imports.
+PROJECT_PATH = "CALLS_PATH"
 # These are the caller's, or are sent anyway.
 NEVER_SENT = {"__main__", "__mp_main__", "grey", "cloudpickle"}
 # Bytecode that is never compared with its source (PEP 552).
@@ -63,6 +59,8 @@ UNCHECKED_HASH = 1
 # The compiled modules and the archives that a program keeps for its further executors.
 MAX_COMPILED = 512
 MAX_ARCHIVES = 3
+# Two changes within this time can get the same timestamp. Some file systems have only whole seconds.
+FINE_TICK_SECONDS, COARSE_TICK_SECONDS = 0.02, 2.0
 # A package needs no other files than these to run from the archive.
 CODE_SUFFIXES = {".py", ".pyc", ".pyi", ".typed"}
 
@@ -94,52 +92,38 @@ def namespace(name, modules):
 def load(archive):
     worker = namespace("grey_worker", "{code}")
     partial = {partial!r}
+    # A module can look for files beside itself, so the copy in the project comes before the archive.
+    if "{project_path}" in os.environ:
+        partial.update({others!r})
     if partial:
         finder = namespace("grey_complete_packages", "{finder}")
         sys.meta_path.insert(0, finder["CompletePackages"](partial, archive))
     return worker["main"]
 
 
-def usual_names():
-    # Else `python3` would be the worker's own, with the packages of another version.
-    directory = os.path.join(os.environ.get("TMPDIR", "/tmp"), "grey-python")
-    os.makedirs(directory, exist_ok=True)
-    for name in ("python", "python3"):
-        try:
-            os.symlink(sys.executable, os.path.join(directory, name))
-        except FileExistsError:
-            pass
-    return directory
-
-
-def set_path(archive):
+def set_path(archive, work):
     path = sys.path
     if not getattr(sys.flags, "safe_path", False):
         # The directory of this file has the task's inputs, and no modules.
         del path[0]
     installed = [entry for entry in path if entry.endswith(("site-packages", "dist-packages"))]
-    packages = os.environ.pop("{packages}", None)
-    if packages:
-        path[:] = [entry for entry in path if entry not in installed] + [packages]
-        installed = [packages]
-        # For other programs that the calls start.
-        os.environ["PYTHONPATH"] = packages
     # Calls find the commands of this Python's environment, as if it were activated.
-    commands = usual_names() if packages else os.path.dirname(sys.executable)
+    commands = os.path.dirname(sys.executable)
     search = os.environ.get("PATH", os.defpath)
-    if commands not in search.split(":"):
+    if commands not in search.split(":") or sys.prefix != sys.base_prefix:
         os.environ["PATH"] = commands + ":" + search
     # Modules of Python itself are found sooner if the archive comes after them.
-    is_last = installed and not {is_first} and (packages or "PYTHONPATH" not in os.environ)
+    is_last = installed and not {is_first} and "PYTHONPATH" not in os.environ
     place = path.index(installed[0]) if is_last else 0
-    path[place:place] = [archive, os.getcwd()] if os.environ.pop("{project}", None) else [archive]
+    own = filter(None, os.environ.get("{project_path}", "").split(":"))
+    path[place:place] = [archive, *(os.path.normpath(os.path.join(work, entry)) for entry in own)]
 
 
 archive = os.path.join(os.path.dirname(os.path.abspath(__file__)), "{modules}")
 # Processes of `multiprocessing` import this file under another name, and get the path from their parent.
 if __name__ == "__main__":
-    set_path(archive)
-    os.environ["CALLS_WORK"] = os.getcwd()
+    os.environ["CALLS_WORK"] = os.path.dirname(os.path.dirname(archive))
+    set_path(archive, os.environ["CALLS_WORK"])
     load(archive)()
 load(archive)
 """
@@ -190,7 +174,7 @@ class Bundle:
         self._seen: set[str] = set()
         self._found: dict[str, Path] = {}
         self._zipped: dict[str, bytes] = {}
-        self._state: Evidence | None = None
+        self._state: dict[Path, object] | None = None
         self._overrides = Overrides()
         self._specs: list[object] = []
         self._files: list[BundleFile] = []
@@ -240,11 +224,11 @@ class Bundle:
                 if (zipped := zipped_sources(self._names)) != self._zipped:
                     self._zipped, self._state = zipped, None
             is_reloaded = any(map(operator.is_not, self._specs, specs_of(self._found)))
-            if self._state is None or is_reloaded or not self._state.holds():
+            if self._state is None or is_reloaded or any(stamp_of(path) != was for path, was in self._state.items()):
                 self._found = {name: path for name, path in self._found.items() if path.exists()}
                 self._specs = specs_of(self._found)
-                # The evidence comes first, so that a later change of anything that is read here shows.
-                self._state, state = None, evidence_of(self._found)
+                # The stamps come first, so that a later change of anything that is read here shows.
+                self._state, state = None, stamps_of(self._found)
                 note_imported(self._found)
                 self._overrides.watch({name: source_of(path) for name, path in self._found.items()})
                 self._sources = project_sources(self._found)
@@ -253,17 +237,28 @@ class Bundle:
             self._overrides.check()
 
 
-def evidence_of(modules: dict[str, Path]) -> Evidence:
-    """The present state of the sources of these modules, and of the directories of packages, which can get others."""
-    evidence = Evidence(rehashes=switch(None, REHASH))
+def digest_of(content: bytes) -> str:
+    """The digest that names uploaded content."""
+    return hashlib.sha256(content).hexdigest()
+
+
+def stamp_of(path: Path) -> object:
+    """A value that each change of a file alters. It equals no other while a write could still leave the same times."""
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    tick = FINE_TICK_SECONDS if status.st_ctime % 1 else COARSE_TICK_SECONDS
+    if 0 <= time.time() - status.st_ctime < tick:
+        return object()
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+def stamps_of(modules: dict[str, Path]) -> dict[Path, object]:
+    """The stamps of the sources of these modules, and of the directories of packages, which can get others."""
     sources = project_sources(modules)
-    for directory in {file.parent for name, file in sources.items() if "/" in name}:
-        with contextlib.suppress(OSError):
-            evidence.entries(os.fsencode(directory))
-    for file in set(sources.values()):
-        with contextlib.suppress(OSError):
-            evidence.read(os.fsencode(file), hashed)
-    return evidence
+    directories = {file.parent for name, file in sources.items() if "/" in name}
+    return {path: stamp_of(path) for path in (*directories, *sources.values())}
 
 
 def project_modules(names: Sequence[str] = ()) -> Iterator[tuple[str, Path]]:
@@ -317,16 +312,24 @@ def python_files(package: Path) -> list[Path]:
     return sorted(file for file in package.rglob("*.py") if file.is_file())
 
 
+def outermost(modules: dict[str, Path]) -> dict[str, Path]:
+    """The modules and packages that are in none of the others."""
+    return {name: path for name, path in modules.items() if name.rpartition(".")[0] not in modules}
+
+
+def hashes_of(path: Path) -> dict[str, bytes]:
+    """The hashes of the sources of a module or a package, by their paths in its directory."""
+    sources = python_files(path.parent) if path.name == "__init__.py" else [path]
+    return {file.relative_to(path.parent).as_posix(): source_hash(source_of(file)) for file in sources}
+
+
 def partial_packages(modules: dict[str, Path]) -> dict[str, dict[str, bytes]]:
     """Outermost packages with files that the archive lacks, such as data, and the hashes of their sources."""
-    packages = {name: path.parent for name, path in modules.items() if path.name == "__init__.py"}
     found = {}
-    for name, directory in packages.items():
-        if name.rpartition(".")[0] in packages:
-            continue
-        if any(file.suffix not in CODE_SUFFIXES and file.is_file() for file in directory.rglob("*")):
-            sources = python_files(directory)
-            found[name] = {file.relative_to(directory).as_posix(): source_hash(source_of(file)) for file in sources}
+    for name, path in outermost(modules).items():
+        files = path.parent.rglob("*") if path.name == "__init__.py" else ()
+        if any(file.suffix not in CODE_SUFFIXES and file.is_file() for file in files):
+            found[name] = hashes_of(path)
     return found
 
 
@@ -359,17 +362,18 @@ def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]], *, 
     major, minor = sys.version_info[:2]
     # A module of the project can have the name of one of Python's.
     is_first = any(name in sys.stdlib_module_names for name in modules)
+    others = {} if is_stable else {name: hashes_of(path) for name, path in outermost(modules).items()}
     return LAUNCHER_SOURCE.format(
         major=major,
         minor=minor,
         status=CANNOT_START,
         modules=MODULES,
-        packages=PACKAGES,
-        project=PROJECT,
+        project_path=PROJECT_PATH,
         is_first=is_first,
         partial=partial,
+        others={name: hashes for name, hashes in others.items() if name not in partial},
         code=embedded("main", is_stable=is_stable),
-        finder=embedded("complete_packages", is_stable=is_stable) if partial else "",
+        finder=embedded("complete_packages", is_stable=is_stable) if partial or others else "",
     ).encode()
 
 
@@ -390,7 +394,7 @@ def archive(
     sources: dict[str, Path], zipped: dict[str, bytes], *, is_stable: bool = False, is_movable: bool = False
 ) -> bytes:
     """An archive with these files, and with the packages that every call needs. A movable one lacks their paths."""
-    own = (file for file in PACKAGE.rglob("*.py") if file.parent != ONLY_FOR_CALLERS and file not in ONLY_IN_LAUNCHER)
+    own = (file for file in PACKAGE.rglob("*.py") if file not in ONLY_IN_LAUNCHER)
     files = sources | {f"grey/{file.relative_to(PACKAGE).as_posix()}": file for file in own}
     files |= {f"cloudpickle/{file.name}": file for file in Path(cloudpickle.__file__).parent.glob("*.py")}
     contents = zipped | {name: source_of(file) for name, file in files.items()}

@@ -7,19 +7,17 @@ import io
 import itertools
 import os
 import sys
-import tempfile
 import threading
 import weakref
 import zlib
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, NamedTuple
 
+from grey import sidecar
 from grey.worker.formats import PIECE_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-
-    from .blobs import Reference
 
 # The windows of a buffer by which an equal one is looked up.
 SAMPLES = 64
@@ -29,6 +27,13 @@ NEW_PAGES_BYTES = 32 << 20
 MADV_POPULATE_WRITE = 23
 
 _numbers = itertools.count(1)
+
+
+class Reference(NamedTuple):
+    """A blob of the cluster."""
+
+    digest: str
+    size_bytes: int
 
 
 class Value:
@@ -71,25 +76,24 @@ class InMemory(Value):
         return (memoryview(self.content)[begin : begin + PIECE_BYTES] for begin in range(0, self.size, PIECE_BYTES))
 
 
-def _remove(path: Path, process: int) -> None:
+def _remove(path: str, process: int) -> None:
     # A child of `fork` has the objects of its parent.
     if os.getpid() == process:
-        path.unlink(missing_ok=True)
+        Path(path).unlink(missing_ok=True)
 
 
 class InFile(Value):
-    """A result in a temporary file, so that it takes no memory until the program reads it."""
+    """Content in a temporary file, so that it takes no memory until somebody reads it. Its creator writes it."""
 
-    def __init__(self, size: int) -> None:
+    def __init__(self, size: int = 0) -> None:
         super().__init__(size)
-        descriptor, name = tempfile.mkstemp(prefix="grey-result-")
-        self.writer = os.fdopen(descriptor, "wb")
-        self._path = Path(name)
-        weakref.finalize(self, _remove, self._path, os.getpid())
+        self.path = sidecar.current.new_path("value")
+        # Handlers of `atexit` can still read results, and the whole directory goes after them.
+        weakref.finalize(self, _remove, self.path, os.getpid()).atexit = False
 
     def open(self) -> IO[bytes]:
         """The file."""
-        return self._path.open("rb")
+        return Path(self.path).open("rb")
 
 
 class InCluster(Value):
@@ -100,12 +104,14 @@ class InCluster(Value):
         self.task = task
         self.stored = stored
         self._save = save
+        self._copy: InFile | None = None
 
     def open(self) -> IO[bytes]:
-        """Download the content into a file without a name."""
-        with tempfile.TemporaryDirectory(prefix="grey-result-") as directory:
-            self._save(path := Path(directory, "result"))
-            return path.open("rb")
+        """Download the content, once."""
+        if self._copy is None:
+            self._save(Path((copy := InFile(self.size)).path))
+            self._copy = copy
+        return self._copy.open()
 
 
 _lock = threading.Lock()

@@ -70,13 +70,15 @@ class Baseline:
         self.sees_maps: bool | None = None
         self.record(roots)
 
-    def record(self, paths: Iterable[str]) -> None:
-        """Take the present state of these paths, and of all below them."""
-        waiting, files = list(paths), dict[str, os.stat_result]()
+    def record(self, paths: Iterable[str], *, are_unused: bool = False) -> dict[str, os.stat_result]:
+        """Take and return the state of these paths, and of all below them. Nobody has opened unused ones."""
+        waiting = list(paths)
+        found = {}
+        files = {}
         while waiting:
             if self.is_exempt(path := waiting.pop()) or not (status := status_of(path)):
                 continue
-            self.recorded[path] = status
+            self.recorded[path] = found[path] = status
             if S_ISDIR(status.st_mode):
                 self.watcher.watch(path, IN_NAMES | IN_ATTRIB)
                 waiting += entries_of(path)
@@ -84,7 +86,8 @@ class Baseline:
                 self.watch_file(path)
                 files[path] = status
         if files := {path: status for path, status in files.items() if not path.endswith(".pyc")}:
-            self.settle(files)
+            self.settle(files, are_unused=are_unused)
+        return found
 
     def watch_file(self, path: str) -> None:
         """Report all uses of a file. Directories without any stay silent, although each call writes its record."""
@@ -97,20 +100,22 @@ class Baseline:
         if self.files <= MAX_WATCHED_FILES:
             self.watcher.watch(path, IN_MODIFY | IN_ATTRIB)
 
-    def settle(self, files: dict[str, os.stat_result]) -> None:
+    def settle(self, files: dict[str, os.stat_result], *, are_unused: bool) -> None:
         """Make sure that any further write to these files shows, also through what the process has open."""
-        if writers := buffered_writers({(status.st_dev, status.st_ino) for status in files.values()}):
+        writers = [] if are_unused else buffered_writers({(one.st_dev, one.st_ino) for one in files.values()})
+        if writers:
             self.writers += writers
             self.flush_writers()
             files = {path: os.lstat(path) for path in files}
             self.recorded |= files
-        maps = shared_maps() if self.files else {}
+        maps = shared_maps() if self.files and not are_unused else {}
         for path in files if maps else ():
             for addresses in maps.get(path.rpartition("/")[2], ()):
                 self.suspects.add(path)
                 fault_again(addresses)
-        newest = max(status.st_ctime_ns for status in files.values())
-        tick = TIMESTAMP_SECONDS if newest % SECOND_NS else COARSE_TIMESTAMP_SECONDS
+        newest = max(status.st_mtime_ns for status in files.values())
+        is_fine = any(status.st_ctime_ns % SECOND_NS for status in files.values())
+        tick = TIMESTAMP_SECONDS if is_fine else COARSE_TIMESTAMP_SECONDS
         time.sleep(max(0, min(tick, newest / SECOND_NS + tick - time.time())))
         # The flush was no change by a call.
         if writers:
@@ -125,16 +130,30 @@ class Baseline:
             except (AttributeError, ValueError):  # It is gone, or closed.
                 continue
 
-    def adopt(self) -> None:
-        """Make the differences a part of the baseline."""
-        paths, self.added, self.changed = self.added | self.changed, set(), set()
-        for path in paths:
-            if (status := self.recorded.pop(path, None)) and S_ISDIR(status.st_mode):
-                below = f"{path}/"
-                self.recorded = {one: was for one, was in self.recorded.items() if not one.startswith(below)}
-                self.with_files.clear()
+    def adopt(self, *, are_unused: bool = False) -> dict[str, os.stat_result]:
+        """Make the differences a part of the baseline, and return their state."""
+        paths = self.added | self.changed
+        self.added = set()
+        self.changed = set()
+        for path in self.recorded_at(paths):
+            del self.recorded[path]
+            self.with_files.discard(path)
         self.suspects &= self.recorded.keys()
-        self.record(paths)
+        self.retimed.clear()
+        return self.record(paths, are_unused=are_unused)
+
+    def adopt_own(self, paths: Iterable[str]) -> dict[str, os.stat_result]:
+        """Adopt paths that this module's user has just written, between two calls."""
+        self.compare()
+        self.changed.update(paths)
+        return self.adopt(are_unused=True)
+
+    def recorded_at(self, paths: Iterable[str]) -> dict[str, os.stat_result]:
+        """The recorded state of these paths, and of all below them."""
+        found = {path: self.recorded[path] for path in paths if path in self.recorded}
+        if starts := tuple(f"{path}/" for path, status in found.items() if S_ISDIR(status.st_mode)):
+            found |= {path: status for path, status in self.recorded.items() if path.startswith(starts)}
+        return found
 
     def compare(self) -> None:
         """Add to `added` and `changed`. If nothing was touched, this takes one system call."""

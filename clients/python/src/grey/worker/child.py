@@ -5,7 +5,7 @@ from __future__ import annotations
 import _signal  # type: ignore[import-not-found]
 import os
 
-from .exits import exit_now
+from .exits import clean_up, exit_now
 from .formats import BATCH, MAX_BATCH_CALLS, MESSAGE, message
 from .journal import write_all
 from .runner import Runner
@@ -55,7 +55,11 @@ class Child:
         while (head := source.read(MESSAGE.size)) and (size := MESSAGE.unpack(head)[1]):
             runner.run_batch(source.read(size), lambda: take_tickets(self.tickets, 1) == 1)
             os.write(events, BATCH_DONE)
-        exit_now(0, has_run_calls=True)
+        try:
+            clean_up()
+            runner.finish()
+        finally:
+            exit_now(0, has_run_calls=False)
 
     def send(self, batch: bytes, count: int) -> None:
         """Let the child run a batch of so many calls. An empty one ends it."""

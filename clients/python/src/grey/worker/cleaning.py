@@ -1,7 +1,7 @@
 """Lets each call of a process start with the same files, or finds that only a new process can.
 
 The files of a process are its inputs and those that its initializer and its imports have written. All others are
-removed after their call. Nothing is copied, so a change to one of the former cannot be undone.
+removed after their call, and changed ones are restored from their copies.
 """
 
 from __future__ import annotations
@@ -9,10 +9,12 @@ from __future__ import annotations
 import _thread
 import os
 import sys
-from stat import S_ISDIR
+from stat import S_IMODE, S_ISDIR
 
-from .baseline import Baseline, entries_of, status_of
+from .baseline import Baseline, stamp, status_of
+from .carrying import is_same_kind, remove_tree, tree_of
 from .connection import scratch_directory
+from .copies import Copies
 from .formats import KEPT_RESULT, O_PATH, RESULT, STREAM_FILE, VALUE_FILE
 from .holdings import open_files, outline, running_beside
 from .initialized import initialized, initialized_classes, used_objects
@@ -38,7 +40,9 @@ def copy_up(paths: Iterable[str]) -> None:
     """Open inputs for writing. An overlay then copies them and sets their time, which must not count as a change."""
     for path in paths:
         try:
-            os.close(os.open(f"{WORK}/{path}", os.O_RDWR | os.O_NOFOLLOW))
+            status = os.lstat(whole := f"{WORK}/{path}")
+            os.close(os.open(whole, os.O_RDWR | os.O_NOFOLLOW))
+            os.utime(whole, ns=(status.st_atime_ns, status.st_mtime_ns))
         except OSError:  # The inputs are others by now.
             continue
 
@@ -51,22 +55,30 @@ def mount_points() -> set[str]:
     return {os.fsdecode(one.decode("unicode_escape").encode("latin-1") if b"\\" in one else one) for one in points}
 
 
-def tree_of(paths: Iterable[str]) -> dict[str, os.stat_result]:
-    """These paths and all below them, each directory before its entries. Directories become writable."""
-    found, waiting = {}, list(paths)
-    while waiting:
-        if status := status_of(path := waiting.pop()):
-            found[path] = status
-            if S_ISDIR(status.st_mode):
-                os.chmod(path, 0o700)  # noqa: PTH101
-                waiting += entries_of(path)
-    return found
+class Traces:
+    """The difference between the present files and those of the process."""
+
+    def __init__(self, baseline: Baseline) -> None:
+        """Take the paths that the baseline has found."""
+        paths = baseline.added | baseline.changed
+        before = baseline.recorded_at(baseline.changed)
+        present = tree_of(paths, baseline.is_exempt)
+        self.written: dict[str, os.stat_result] = {}
+        """The new and the changed entries, each directory before those in it."""
+        for path, status in present.items():
+            was = before.get(path)
+            is_new = not was or not is_same_kind(was, status)
+            if is_new or not (S_ISDIR(status.st_mode) or (was and stamp(was) == stamp(status) and path not in paths)):
+                self.written[path] = status
+        self.replaced = {path: before[path] for path in sorted(before) if path in self.written or path not in present}
+        """The entries of the process that were changed or removed, as they were."""
+        self.directories = {path: was for path, was in before.items() if S_ISDIR(was.st_mode)}
 
 
 class Cleaner:
     """Restores the directories of the task between calls."""
 
-    def __init__(self, out: str, scratch: str) -> None:
+    def __init__(self, out: str, scratch: str, copy_limits: tuple[int, int]) -> None:
         """Take the present files as those of the process."""
         self.out, scratch = os.path.realpath(out), os.path.realpath(scratch)
         # With `env`, `TMPDIR` can be a directory that others use, too.
@@ -81,14 +93,19 @@ class Cleaner:
         self.outlines: dict[str, list[int]] = {}
         self.running = self.outlined_objects = 0
         self.retimed: set[str] = set()
+        self.lacks_copy = False
+        self.own_paths: set[str] = set()
+        """The files that imports have written."""
         roots = [WORK, *([scratch] if is_own else []), self.out]
         own = [f"{self.out}/{name}" for name in (RESULT, KEPT_RESULT)]
         own += [f"{scratch}/{name}" for name in (LIBRARY_CACHE, *map(STREAM_FILE.format, (1, 2)))]
         values = f"{WORK}/{VALUE_FILE.format('')}"
         try:
             exempt = {*own, *mount_points()} - {*roots}
+            self.copies = Copies()
             self.baseline = Baseline(roots, lambda path: path in exempt or path.startswith(values))
             self.directory = os.open(".", O_PATH)
+            self.copies.add(self.baseline.recorded, copy_limits)
         except OSError as error:
             self.give_up(error)
             return
@@ -172,7 +189,9 @@ class Cleaner:
                 written = [one for one in baseline.added | baseline.changed if "/__pycache__" not in one]
                 if written and not is_alone:
                     self.reason = f"wrote {self.shown_path(min(written))} during an import, beside other threads"
-                baseline.adopt()
+                self.own_paths.update(written)
+                for path in baseline.adopt():
+                    self.copies.places.pop(path, None)
                 if not self.reason and not os.path.samestat(directory, os.stat(".")):  # noqa: PTH116
                     os.close(self.directory)
                     self.directory = os.open(".", O_PATH)
@@ -204,35 +223,57 @@ class Cleaner:
             self.give_up(error)
         return not (self.reason or self.baseline.added or self.baseline.changed)
 
-    def restore(self) -> list[str]:
-        """Undo what calls have done, or else set `reason`. Returns the outermost paths that they have added."""
+    def traces(self) -> Traces | None:
+        """End a call. Returns what it has done to the files, and sets `reason` if that cannot be undone."""
         self.is_calling = False
-        if self.reason:
-            return []
-        baseline, added = self.baseline, []
+        if self.is_clean() or self.reason:
+            return None
         try:
-            os.fchdir(self.directory)
-            baseline.compare()
-            if baseline.added or baseline.changed:
-                added, baseline.added = [path for path in baseline.added if status_of(path)], set()
-                self.remove(added)
+            traces = Traces(self.baseline)
+            self.reason = self.lost_file(traces) or self.dependence(traces.written)
         except OSError as error:
             self.give_up(error)
-        return added
+            return None
+        return traces
 
-    def remove(self, added: list[str]) -> None:
-        """Remove new paths, if the process is as good as a new one afterwards."""
-        if self.baseline.changed:
-            self.reason = f"changed {self.shown_path(min(self.baseline.changed))}"
-            self.retimed = self.baseline.retimed & self.baseline.changed
-        elif added:
-            tree = tree_of(added)
-            self.reason = self.dependence(tree)
-            for path, status in () if self.reason else reversed(tree.items()):
-                (os.rmdir if S_ISDIR(status.st_mode) else os.unlink)(path)
+    def lost_file(self, traces: Traces) -> str:
+        """The reason why a file of the process cannot be restored, if there is one."""
+        self.retimed = self.baseline.retimed & self.baseline.changed
+        for path, was in traces.replaced.items():
+            if not S_ISDIR(was.st_mode) and path not in self.copies.places:
+                self.lacks_copy = True
+                return f"changed {self.shown_path(path)}"
+        if traces.directories:
+            # The process has these open, so a new directory of the same name would not do.
+            needed = {*self.baseline.roots, os.readlink(f"/proc/self/fd/{self.directory}").removesuffix(" (deleted)")}  # noqa: PTH115
+            for path in needed & self.baseline.changed:
+                if not (status := status_of(path)) or not os.path.samestat(status, traces.directories[path]):
+                    return f"removed {self.shown_path(path)}"
+            if not os.fstat(self.directory).st_nlink:
+                return "removed its current directory"
+        return ""
+
+    def restore(self, traces: Traces) -> None:
+        """Undo what a call has done."""
+        try:
+            remove_tree(traces.written)
+            for path, was in traces.replaced.items():
+                if S_ISDIR(was.st_mode):
+                    os.mkdir(path)  # noqa: PTH102
+                else:
+                    self.copies.entries_at(self.copies.places[path])[0].create(path)
+            for path, was in traces.directories.items():
+                os.chmod(path, S_IMODE(was.st_mode))  # noqa: PTH101
+            self.baseline.added = set()
+            if self.baseline.changed:
+                self.baseline.adopt_own(())
+        except OSError as error:
+            self.give_up(error)
 
     def dependence(self, tree: dict[str, os.stat_result]) -> str:
         """The reason why later calls may count on these new files, if there is one."""
+        if not tree:
+            return ""
         held = {file for _, file in open_files()}
         sources = {variables.get("__file__") for variables in self.modules.values()}
         for path, status in tree.items():
@@ -246,7 +287,7 @@ class Cleaner:
                 return f"left the hard link {self.shown_path(path)}"
             elif path in sources:
                 return f"wrote and imported {self.shown_path(path)}"
-        left = f"left {self.shown_path(min(tree, default=WORK))}"
+        left = f"left {self.shown_path(min(tree))}"
         if running_beside() > self.running:
             return f"{left} and a thread or a child process"
         own = {*self.modules, *initialized}

@@ -51,11 +51,16 @@ RECORD = Struct("<cQQQ")
 # Each call ends with one of these records. The process ends after the last 4.
 VALUE, EXCEPTION, KEPT, DIED, TIMED_OUT, STOPPED = b"v", b"x", b"k", b"d", b"t", b"s"
 ENDINGS = frozenset((VALUE, EXCEPTION, KEPT, DIED, TIMED_OUT, STOPPED))
-# The traceback of the next exception, a record of `logging`, the names of new files, and a failed initializer.
-TRACEBACK, LOG, WRITTEN, BROKEN = b"T", b"L", b"W", b"B"
-# The name of a function, the reason why no call can follow its call in this process, and the inputs that further
-# processes should open for writing before their first call.
+# The traceback of the next exception, a record of `logging`, a warning about files, and a failed initializer.
+TRACEBACK, LOG, WARNING, BROKEN = b"T", b"L", b"W", b"B"
+# A list with files of the next call that ends. The other 2 say that the result of the task has files: of that call,
+# which then is the last one, or of the process itself.
+FILES, FILES_IN_TASK, OWN_FILES = b"F", b"I", b"O"
+# No further call can run in this process. It has the inputs that further processes should open for writing before
+# their first call, and whether they should copy more files.
 SPENT = b"S"
+# The process cannot get the files of its batch, and has started none of the calls.
+DECLINED = b"D"
 
 # The head of a message: its kind and the length of its content.
 MESSAGE = Struct("<cI")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -21,6 +23,9 @@ def while_clean(items: list[Any]) -> Iterator[Any]:
 
 
 def run_items(batch: Any) -> Any:
-    """The results of the items that can start with clean files. The client submits the others again."""
+    """The results of the items that can start with clean files, and their time. The client submits the others again."""
+    begun = time.monotonic()
     batch.items = while_clean(batch.items)
-    return batch()
+    values = batch()
+    # The result of a task with a single call may have to be reproducible.
+    return values, time.monotonic() - begun if clean_checks else 0.0

@@ -8,6 +8,7 @@ from binascii import a2b_base64
 
 from .exits import exit_now
 from .formats import BATCH_FILE, BATCH_VARIABLE, SERVE
+from .loading import WORK
 from .runner import Runner
 from .streams import Streams
 from .supervisor import Supervisor
@@ -21,7 +22,7 @@ def own_batch() -> bytes:
     """The batch of a task with a single call."""
     if inline := os.environ.pop(BATCH_VARIABLE, None):
         return a2b_base64(inline)
-    with open(BATCH_FILE, "rb") as file:  # noqa: PTH123
+    with open(f"{WORK}/{BATCH_FILE}", "rb") as file:  # noqa: PTH123
         return file.read()
 
 

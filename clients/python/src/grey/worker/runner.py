@@ -4,43 +4,51 @@ from __future__ import annotations
 
 import _pickle
 import os
+from stat import S_ISDIR
 
 from .cleaning import Cleaner, copy_up, offer_cache_directory
 from .connection import scratch_directory
+from .copies import MORE_COPIES, USUAL_COPIES
 from .exceptions import explained, shown
 from .exits import exit_of_child
 from .formats import (
     BROKEN,
+    DECLINED,
     EXCEPTION,
+    FILES,
+    FILES_IN_TASK,
     KEPT,
     KEPT_RESULT,
     OUTPUT_PARTS,
+    OWN_FILES,
     RESULT,
     SPENT,
     TRACEBACK,
     VALUE,
     VALUE_FILE,
-    WRITTEN,
+    WARNING,
 )
 from .items import clean_checks
 from .journal import Journal, forward_logs, write_all
 from .loading import WORK, SentFunction, initialize, load_arguments
 from .results import stored_form
+from .returning import Returning, names_beside
 from .streams import flush
+from .updates import Updates
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-    from .formats import Packed
+    from .cleaning import Traces
+    from .formats import Packed, Part
     from .streams import Streams
 
 # Loaded functions that a process keeps, with their caches.
 MAX_FUNCTIONS = 64
 MAX_NAMED_FILES = 10
-# New files that deserve no warning. Libraries keep their caches under hidden names.
-UNNAMED = (".", "__pycache__", RESULT)
+SPENT_ADVICE = "write files that calls share in an `initializer`, and others in a tempfile.TemporaryDirectory()"
 
 
 def awaited(value: Any) -> Any:
@@ -64,58 +72,110 @@ class Runner:
         self.latest: SentFunction | None = None
         self.settings: dict[str, Any] = {}
         self.has_failed = False
-        # A task with a single call has no cleaner, and lists its files instead.
+        # A task with a single call has none of these. The worker collects its files.
         self.cleaner: Cleaner | None = None
-        self.files: set[str] = set()
-        self.writers: set[str] = set()
-
-    def listed_files(self) -> set[str]:
-        """The names in the directories that calls write to."""
-        try:
-            names = (*os.listdir(WORK), *os.listdir(self.out))  # noqa: PTH208
-        except OSError:
-            return set()
-        return {name for name in names if not name.startswith(UNNAMED)}
+        self.updates: Updates
+        self.returning: Returning
+        self.beside: set[str] = set()
+        self.warned: set[tuple[str, str]] = set()
+        self.attempt = 1
 
     def run_batch(self, batch: bytes, may_start: Callable[[], bool]) -> None:
         """Run the calls of a batch, as long as they may start."""
-        settings, dropped, functions, calls = _pickle.loads(batch)
+        settings, dropped, changes, functions, calls, attempts = _pickle.loads(batch)
         self.drop_values(dropped)
-        # Threads of earlier calls may have written since.
-        if not self.clean():
+        # The initializer counts as a part of the first call, so its crash or timeout ends that.
+        has_ticket = not self.settings and may_start()
+        if not (self.settings or self.begin(settings)):
             return
-        for key, chunk, arguments in calls:
-            if not may_start() or not (self.settings or self.begin(settings)):
+        # Threads of earlier calls may have written since.
+        if self.cleaner and self.latest and not self.clean(self.cleaner, self.latest, OWN_FILES):
+            return
+        if changes and not self.follow(*changes):
+            self.journal.note(DECLINED, None)
+            return
+        for position, (key, chunk, arguments) in enumerate(calls):
+            if not ((has_ticket and position == 0) or may_start()):
                 break
             if self.latest is None or self.latest is not self.functions.get(key):
                 self.latest = self.change_function(key, functions[key])
-            may_go_on = self.run(self.latest, chunk, arguments)
-            if not (self.clean() and may_go_on):
+            if attempts or self.attempt > 1:
+                self.attempt = attempts.get(position, 1)
+                os.environ["GREY_ATTEMPT"] = str(self.attempt)
+            if not self.run(self.latest, chunk, arguments):
                 break
-        if not self.cleaner and not self.settings.get("keeps_files"):
-            self.note_written(self.listed_files() - self.files)
 
-    def note_written(self, names: set[str]) -> None:
-        """Tell the client once that a function writes files that nobody gets."""
-        if names and self.latest and self.latest.name not in self.writers:
-            self.writers.add(self.latest.name)
-            self.journal.note(WRITTEN, (self.latest.name, sorted(names)[:MAX_NAMED_FILES]))
+    def follow(self, steps_back: int, changes: list[Part]) -> bool:
+        """Change the files to those of the next calls. Returns False if the process must end instead."""
+        if not self.cleaner or self.cleaner.reason or not self.updates.follow(steps_back, changes):
+            return False
+        if self.updates.has_replaced:
+            self.unload_functions()
+        return True
 
-    def clean(self) -> bool:
-        """Remove the traces of the latest call among the files. Returns False if the process must end instead."""
-        if not (self.cleaner and self.latest):
+    def unload_functions(self) -> None:
+        """Reset the variables and the caches of a script's functions, which may refer to files that are gone."""
+        for function in self.functions.values():
+            function.loaded = None
+
+    def warn(self, function: SentFunction, subject: str, text: str) -> None:
+        """Warn the client, once for each function and subject."""
+        if (function.name, subject) not in self.warned:
+            self.warned.add((function.name, subject))
+            self.journal.note(WARNING, (function.name, subject, text))
+
+    def clean(self, cleaner: Cleaner, function: SentFunction, in_task: bytes) -> bool:
+        """Send the files that the latest call has left, and remove its traces. Returns False if the process must end.
+
+        The files then stay for the worker, and the client gets the record `in_task`.
+        """
+        traces = cleaner.traces()
+        if traces is None and not cleaner.reason:
             return True
-        if added := self.cleaner.restore():
-            places = (path.rpartition("/") for path in added)
-            roots = WORK, self.cleaner.out
-            self.note_written({name for root, _, name in places if root in roots and not name.startswith(UNNAMED)})
-            # The variables and the caches of a script's functions may refer to the files.
-            for function in self.functions.values():
-                function.loaded = None
-        if self.cleaner.reason:
-            retimed = sorted(self.cleaner.retimed_inputs() - set(self.settings["copied_up"]))
-            self.journal.note(SPENT, (self.latest.name, self.cleaner.reason, retimed))
-        return not self.cleaner.reason
+        is_left = True
+        if traces:
+            kept = self.kept_of(traces, function)
+            try:
+                pieces = None if cleaner.reason else self.returning.carried(kept, traces.written)
+            except OSError:  # The worker can say what is wrong with the file.
+                pieces = None
+            is_left = pieces is None and bool(kept)
+            if pieces:
+                self.journal.add(FILES, pieces)
+            if pieces is not None:
+                cleaner.restore(traces)
+                self.unload_functions()
+        if not (cleaner.reason or is_left):
+            return True
+        if is_left and self.returning.ends:
+            self.journal.note(in_task, None)
+        self.note_end(cleaner, function)
+        return False
+
+    def kept_of(self, traces: Traces, function: SentFunction) -> dict[str, str]:
+        """The names of the written files that the client wants. It hears of those that it loses."""
+        kept, others = self.returning.select(traces.written)
+        # Libraries keep their caches under hidden names.
+        visible = [name for name in others if not name.startswith(".")]
+        unmatched = [name for name in visible if not os.path.isdir(f"{WORK}/{name}")]  # noqa: PTH112
+        if unmatched and self.returning.ends:
+            names = ", ".join(sorted(unmatched)[:MAX_NAMED_FILES])
+            self.warn(function, "unmatched", f"wrote {names}, which `outputs` does not match, so it is not kept")
+        files = [path for path, was in traces.replaced.items() if not S_ISDIR(was.st_mode)]
+        removed, _ = self.returning.select(path for path in files if path not in traces.written)
+        if removed:
+            names = ", ".join(sorted(removed.values())[:MAX_NAMED_FILES])
+            self.warn(function, "removed", f"removed {names} only on its worker; a result cannot remove your files")
+        return kept
+
+    def note_end(self, cleaner: Cleaner, function: SentFunction) -> None:
+        """Tell the client that no call can follow, and what further processes can do better."""
+        retimed = sorted(cleaner.retimed_inputs() - set(self.settings["copied_up"]))
+        needs_copies = cleaner.lacks_copy and not self.settings["copies_more"]
+        if cleaner.reason and not (retimed or needs_copies):
+            self.warn(function, "spent", f"{cleaner.reason}, so the next call needs a new process; {SPENT_ADVICE}")
+        self.journal.note(SPENT, (retimed, needs_copies))
+        cleaner.reason = cleaner.reason or "has left its files to the worker"
 
     def begin(self, settings: dict[str, Any]) -> bool:
         """Prepare the process for its first call. Returns False if the initializer has failed."""
@@ -123,6 +183,9 @@ class Runner:
         if is_shared := bool(self.streams.files):
             offer_cache_directory()
             copy_up(settings["copied_up"])
+            self.beside = names_beside()
+            os.environ["GREY_ATTEMPT"] = "1"
+        begun_ns = os.fstat(self.journal.file).st_ctime_ns
         if settings["log_levels"]:
             forward_logs(self.journal, settings["log_levels"])
         try:
@@ -131,12 +194,26 @@ class Runner:
         except BaseException as error:  # noqa: BLE001 - the caller gets all of them
             self.journal.note(BROKEN, self.report(explained(error)))
             return False
-        if is_shared:
-            self.cleaner = Cleaner(self.out, scratch)
-            clean_checks.append(self.cleaner.is_clean)
-        else:
-            self.files = self.listed_files()
+        if not is_shared:
+            return True
+        self.cleaner = cleaner = Cleaner(self.out, scratch, MORE_COPIES if settings["copies_more"] else USUAL_COPIES)
+        self.updates = Updates(cleaner)
+        self.returning = Returning(self.out, settings)
+        clean_checks.append(cleaner.is_clean)
+        if settings["initializer"] and not cleaner.reason:
+            files = cleaner.baseline.recorded.items()
+            cleaner.own_paths.update(path for path, one in files if one.st_ctime_ns >= begun_ns and one.st_size)
+            cleaner.own_paths -= {path for path, one in files if S_ISDIR(one.st_mode)}
         return True
+
+    def finish(self) -> None:
+        """Tell the client if the process has files of its own, such as those of its initializer."""
+        if not (cleaner := self.cleaner) or not self.returning.ends:
+            return
+        is_clean = bool(cleaner.reason) or cleaner.is_clean()
+        paths = cleaner.own_paths if is_clean else cleaner.own_paths | cleaner.baseline.added | cleaner.baseline.changed
+        if self.returning.select(paths)[0] or names_beside() - self.beside:
+            self.journal.note(OWN_FILES, None)
 
     def drop_values(self, numbers: list[int]) -> None:
         """Remove large values that the client no longer has."""
@@ -197,6 +274,7 @@ class Runner:
         """Run a call and write its records. Returns whether a further call may follow."""
         pieces, text = self.outcome(function, chunk, arguments)
         ends = self.streams.ends()
+        is_clean = self.clean(self.cleaner, function, FILES_IN_TASK) if self.cleaner else True
         if text:
             self.journal.note(TRACEBACK, text)
         elif len(pieces) > 1 and sum(map(len, pieces)) > self.settings["max_result_bytes"]:
@@ -204,4 +282,4 @@ class Runner:
             self.journal.add(KEPT, [], ends)
             return False
         self.journal.add(EXCEPTION if text else VALUE, pieces, ends)
-        return bool(OUTPUT_PARTS * (self.journal.size + ends[0] + ends[1]) < self.settings["output_limit"])
+        return is_clean and OUTPUT_PARTS * (self.journal.size + ends[0] + ends[1]) < self.settings["output_limit"]

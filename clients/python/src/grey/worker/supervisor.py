@@ -14,6 +14,7 @@ from .formats import (
     BATCH,
     BROKEN,
     CHUNK,
+    DECLINED,
     DIED,
     ENDINGS,
     EXCEPTION,
@@ -40,6 +41,7 @@ from .formats import (
     message,
 )
 from .journal import Journal, write_all
+from .loading import WORK
 from .streams import ends_of
 
 # How often results and output are passed on while a batch runs, and at other times.
@@ -85,6 +87,7 @@ class Supervisor:
         self.batch = self.allowed = self.ended = self.ended_in_all = 0
         self.cancelled: set[int] = set()
         self.is_busy = False
+        self.values: set[str] = set()
         self.told = b""
         self.heard_at = self.told_at = self.call_at = time.monotonic()
         self.take_back_at = self.cancel_at = self.kill_at = NEVER
@@ -107,6 +110,7 @@ class Supervisor:
             self.check(time.monotonic())
             self.tell()
         self.allowed -= self.child.take_back()
+        self.remove_values()
         self.collect()
         os.ftruncate(self.journal.file, self.whole)
         if self.verdict and self.ended < self.allowed:
@@ -122,6 +126,14 @@ class Supervisor:
             if self.tell():
                 select([self.connection.source], [], [], TALLY_SECONDS)
         return self.status
+
+    def remove_values(self) -> None:
+        """Remove the large values that the client has sent. The worker would take them for outputs."""
+        for path in self.values:
+            try:
+                os.unlink(path)  # noqa: PTH108
+            except OSError:  # The client has dropped it.
+                continue
 
     def wait(self, seconds: float) -> bool:
         """Wait for an event, and handle those of the client. Returns whether the child has ended its batch."""
@@ -155,7 +167,8 @@ class Supervisor:
         elif kind == PIECE:
             number, offset = NUMBERS.unpack_from(content)
             # A value that is sent again has the same bytes, and the child may have mapped them.
-            file = os.open(VALUE_FILE.format(number), os.O_WRONLY | os.O_CREAT, 0o600)
+            self.values.add(path := f"{WORK}/{VALUE_FILE.format(number)}")
+            file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
             os.lseek(file, offset, os.SEEK_SET)
             write_all(file, [content[NUMBERS.size :]])
             os.close(file)
@@ -195,8 +208,11 @@ class Supervisor:
                 self.ended, self.ended_in_all, fitting = self.ended + 1, self.ended_in_all + 1, (out, err)
                 self.call_at = time.monotonic()
             self.status = self.status if self.status > 1 else EXIT_STATUS.get(kind, self.status)
-            if kind in (KEPT, BROKEN, SPENT):
-                self.is_ending, self.is_spent = True, kind == SPENT
+            self.is_ending |= kind in (KEPT, BROKEN, SPENT, DECLINED)
+            self.is_spent |= kind in (SPENT, DECLINED)
+            if kind == DECLINED:
+                self.child.take_back()
+                self.allowed = 0
         ends = max(ends[0], fitting[0]), max(ends[1], fitting[1])
         if self.ended_in_all and self.whole + sum(ends) > self.output_limit:
             # Above the limit, the earlier calls would lose their proof. This one runs again in a task of its own.

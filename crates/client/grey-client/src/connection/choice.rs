@@ -15,6 +15,9 @@ pub struct Said {
     pub flag_context: Option<String>,
     /// `--data-dir`.
     pub flag_data: Option<PathBuf>,
+    /// A token and a file of root certificates that a program has given. They override all others.
+    pub token: Option<String>,
+    pub ca: Option<PathBuf>,
     /// `GREY_ADDR`.
     pub address: Option<String>,
     /// `GREY_CONTEXT`.
@@ -57,6 +60,7 @@ impl Said {
             address: text(grey_variables::ADDR)?,
             context: text(grey_variables::CONTEXT)?,
             data: data.map(PathBuf::from),
+            ..Said::default()
         })
     }
 
@@ -129,6 +133,7 @@ mod tests {
                 address: next(),
                 context: next(),
                 data: next().map(PathBuf::from),
+                ..Said::default()
             };
             let current = next();
             let found = match said_here.choice(|| Ok(current)) {

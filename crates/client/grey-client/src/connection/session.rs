@@ -4,7 +4,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use grey_api::{Address, Client, ClientError, Trust, calls};
+use grey_api::{Address, Client, ClientError, Trust, TrustError, calls};
+use serde::{Deserialize, Serialize};
 
 use super::choice::{Choice, Said};
 use super::contexts::{self, Context, Contexts};
@@ -29,7 +30,8 @@ pub const SOCKET_FILE: &str = "grey.sock";
 pub struct Remote {
     address: Address,
     others: Vec<Address>,
-    trust: Option<Trust>,
+    /// The root certificates, as text and as they were parsed.
+    trust: Option<(String, Trust)>,
     token: Option<String>,
     tenant: Option<String>,
     context: Option<String>,
@@ -69,7 +71,11 @@ impl Target {
             // A task may have no right to read the home directory of its submitter.
             Ok(if of_task.is_some() { None } else { Contexts::read()?.default_name().cloned() })
         })?;
-        match of_task.map_or_else(|| Target::remote(choice), |file| Remote::of_task(&file).map(Some))? {
+        let remote = match of_task {
+            Some(file) => Some(Remote::of_task(&file, said)?),
+            None => Target::remote(choice, said)?,
+        };
+        match remote {
             Some(remote) => Ok(Target::Remote(Box::new(remote))),
             None => Ok(Target::Local(data_dir(said)?, start)),
         }
@@ -77,16 +83,16 @@ impl Target {
 
     /// The remote cluster that options or the environment name, if any. The default context does not count.
     pub fn elsewhere(said: &Said) -> Result<Option<Remote>, Error> {
-        Target::remote(said.choice(|| Ok(None))?)
+        Target::remote(said.choice(|| Ok(None))?, said)
     }
 
-    fn remote(choice: Choice) -> Result<Option<Remote>, Error> {
+    fn remote(choice: Choice, said: &Said) -> Result<Option<Remote>, Error> {
         match choice {
-            Choice::Addresses(text) => Remote::at(&text).map(Some),
+            Choice::Addresses(text) => Remote::at(&text, said).map(Some),
             Choice::Context { name, by_flag } => {
                 let contexts = Contexts::read()?;
                 let context = contexts.get(&name)?;
-                let remote = Remote::of(&name, context, by_flag).map_err(|mut error| {
+                let remote = Remote::of(&name, context, by_flag, said).map_err(|mut error| {
                     error.message = format!("context `{name}`: {}", error.message);
                     error
                 })?;
@@ -164,7 +170,7 @@ impl Target {
                     client = client.with_token_source(move || present_token(&name, &found));
                 }
                 match &remote.trust {
-                    Some(trust) => client.with_trust(trust.clone()),
+                    Some((_, trust)) => client.with_trust(trust.clone()),
                     None => client,
                 }
             }
@@ -176,11 +182,8 @@ impl Target {
 
     /// A client of the cluster. Starts the local one if it does not run, and returns whether it did.
     pub async fn connect(&self, reporter: &dyn Reporter) -> Result<(Client, bool), Error> {
-        if let Target::Remote(remote) = self
-            && let (None, Some(Context { of_machine: Some(name), .. })) =
-                (&remote.token, &remote.token_context)
-        {
-            return Err(provided::no_token(name));
+        if let Target::Remote(remote) = self {
+            remote.must_have_token()?;
         }
         let client = self.client(reporter);
         let Target::Local(directory, start) = self else { return Ok((client, false)) };
@@ -213,39 +216,97 @@ impl Target {
     }
 }
 
+/// A [`Target`] in a form that reaches the same cluster from another process, whatever its variables are.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Chosen {
+    Remote {
+        addresses: Vec<String>,
+        ca: Option<String>,
+        token: Option<String>,
+        context: Option<String>,
+        token_context: Option<Box<Context>>,
+    },
+    Local(PathBuf),
+}
+
+impl Chosen {
+    pub fn of(target: &Target) -> Result<Chosen, Error> {
+        let remote = match target {
+            Target::Local(directory, _) => return Ok(Chosen::Local(directory.clone())),
+            Target::Remote(remote) => remote,
+        };
+        remote.must_have_token()?;
+        let Remote { address, others, trust, token, context, token_context, .. } = (**remote).clone();
+        Ok(Chosen::Remote {
+            addresses: [address].iter().chain(&others).map(Address::to_string).collect(),
+            ca: trust.map(|(pem, _)| pem),
+            token,
+            context,
+            token_context: token_context.map(Box::new),
+        })
+    }
+
+    pub fn target(self, start: Starter) -> Result<Target, Error> {
+        match self {
+            Chosen::Local(directory) => Ok(Target::Local(directory, start)),
+            Chosen::Remote { addresses, ca, token, context, token_context } => {
+                let trust = parsed(ca).map_err(|error| Error::usage(error.to_string()))?;
+                let remote = Remote::new(grey_api::addresses(&addresses.join(","))?, trust, token)?;
+                let token_context = token_context.map(|found| *found);
+                Ok(Target::Remote(Box::new(Remote { context, token_context, ..remote })))
+            }
+        }
+    }
+}
+
 impl Remote {
+    /// The context of a machine has no token for a user who has not logged in.
+    fn must_have_token(&self) -> Result<(), Error> {
+        match (&self.token, &self.token_context) {
+            (None, Some(Context { of_machine: Some(name), .. })) => Err(provided::no_token(name)),
+            _ => Ok(()),
+        }
+    }
+
     /// The cluster at these addresses, with the credentials of the environment.
-    fn at(addresses: &str) -> Result<Remote, Error> {
-        let (token, trust) = (environment_token()?, environment_trust()?);
+    fn at(addresses: &str, said: &Said) -> Result<Remote, Error> {
+        let token = first(|| given_token(said), environment_token)?;
+        let trust = first(|| given_trust(said), environment_trust)?;
         Remote::new(grey_api::addresses(addresses)?, trust, token)
     }
 
     /// The cluster of the task in which this command runs. `GREY_CA` does not count, because a job inherits it from
     /// another machine.
-    fn of_task(file: &Path) -> Result<Remote, Error> {
+    fn of_task(file: &Path, said: &Said) -> Result<Remote, Error> {
         let Provided { addresses, ca, token, name: _ } = Provided::read(file)?;
-        let trust = ca.map(|pem| Trust::from_pem(pem.as_bytes())).transpose();
-        let trust = trust.map_err(|error| Error::usage(format!("{}: `ca`: {error}", file.display())))?;
-        Remote::new(grey_api::addresses(&addresses.join(","))?, trust, environment_token()?.or(token))
+        let trust = parsed(ca).map_err(|error| Error::usage(format!("{}: `ca`: {error}", file.display())))?;
+        let token = first(|| given_token(said), environment_token)?.or(token);
+        Remote::new(grey_api::addresses(&addresses.join(","))?, trust, token)
     }
 
     /// The cluster of a context. Credentials of the environment override the context's, unless the command line
     /// named it.
-    fn of(name: &str, context: &Context, by_flag: bool) -> Result<Remote, Error> {
-        let pem = context.ca.as_ref().map(|pem| Trust::from_pem(pem.as_bytes())).transpose();
-        let own = pem.map_err(|error| Error::usage(format!("`ca` is not a root certificate: {error}")))?;
+    fn of(name: &str, context: &Context, by_flag: bool, said: &Said) -> Result<Remote, Error> {
+        let own = parsed(context.ca.clone())
+            .map_err(|error| Error::usage(format!("`ca` is not a root certificate: {error}")))?;
         let (token, trust) = if by_flag {
             (first(|| context.token(), environment_token)?, first(|| Ok(own), environment_trust)?)
         } else {
             (first(environment_token, || context.token())?, first(environment_trust, || Ok(own))?)
         };
-        let is_own_token = by_flag || environment_token()?.is_none();
+        let is_own_token = said.token.is_none() && (by_flag || environment_token()?.is_none());
         let token_context = is_own_token.then(|| context.clone());
-        let remote = Remote::new(context.addresses()?, trust, token)?;
+        let remote =
+            Remote::new(context.addresses()?, given_trust(said)?.or(trust), given_token(said)?.or(token))?;
         Ok(Remote { tenant: context.tenant.clone(), context: Some(name.to_owned()), token_context, ..remote })
     }
 
-    fn new(addresses: Vec<Address>, trust: Option<Trust>, token: Option<String>) -> Result<Remote, Error> {
+    fn new(
+        addresses: Vec<Address>,
+        trust: Option<(String, Trust)>,
+        token: Option<String>,
+    ) -> Result<Remote, Error> {
         if let (Some(https), None) = (addresses.iter().find(|address| address.is_https()), &trust) {
             let message = format!("{https} needs a root certificate to verify the cluster, and none is set");
             return Err(Error::usage(message).hint(
@@ -255,7 +316,8 @@ impl Remote {
         }
         let accepts_expired =
             std::env::var(grey_variables::ACCEPT_EXPIRED).is_ok_and(|value| value == "true");
-        let trust = if accepts_expired { trust.map(Trust::accepting_expired) } else { trust };
+        let trust =
+            if accepts_expired { trust.map(|(pem, trust)| (pem, trust.accepting_expired())) } else { trust };
         let mut addresses = addresses.into_iter();
         let address = addresses.next().ok_or_else(|| Error::usage("no address is given"))?;
         let others = addresses.collect();
@@ -293,11 +355,26 @@ fn environment_token() -> Result<Option<String>, Error> {
         .ok_or_else(|| Error::usage("GREY_TOKEN is invalid; a token has only visible characters: write it without spaces and `Bearer`"))
 }
 
-fn environment_trust() -> Result<Option<Trust>, Error> {
+fn parsed(pem: Option<String>) -> Result<Option<(String, Trust)>, TrustError> {
+    pem.map(|pem| Trust::from_pem(pem.as_bytes()).map(|trust| (pem, trust))).transpose()
+}
+
+fn given_token(said: &Said) -> Result<Option<String>, Error> {
+    let Some(given) = &said.token else { return Ok(None) };
+    let invalid =
+        || Error::usage("`token` is invalid; a token has only visible characters, and at least one");
+    contexts::well_formed(given.trim()).map(Some).ok_or_else(invalid)
+}
+
+fn given_trust(said: &Said) -> Result<Option<(String, Trust)>, Error> {
+    said.ca.as_deref().map(contexts::read_trust).transpose()
+}
+
+fn environment_trust() -> Result<Option<(String, Trust)>, Error> {
     let Some(path) = std::env::var_os(grey_variables::CA).filter(|value| !value.is_empty()) else {
         return Ok(None);
     };
-    let (_, trust) = contexts::read_trust(Path::new(&path)).map_err(|mut error| {
+    let trust = contexts::read_trust(Path::new(&path)).map_err(|mut error| {
         error.message = format!("GREY_CA: {}", error.message);
         error
     })?;

@@ -14,4 +14,4 @@ pub use advice::{advise, advise_job};
 pub use builder::SPARE_KEY_VARIABLE;
 pub use defaults::{directory_of, find_defaults, is_shared};
 pub use recipe::{Built, file_name};
-pub use set::{BuildSettings, Environments};
+pub use set::{BuildSettings, Environments, is_version_of};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_api::{BlobRequest, Client, JobRequest, TaskRequest, calls};
-use grey_environment::{Audit, SignedBuild, Source};
+use grey_environment::{Audit, Kind, SignedBuild, Source};
 use grey_files::Walk;
 use grey_proof::Digest;
 use grey_taskfile::{EnvironmentChoice, Prepared, WantedEnvironment};
@@ -70,6 +70,18 @@ impl Environments {
             shared.or_insert_with(|| Shared { source, walk: walk(), tasks: Vec::new() }).tasks.push(position);
         }
         Ok(())
+    }
+
+    /// Builds them for this minor version of Python. Conda and pixi take theirs from their dependencies.
+    pub fn choose_python(&mut self, version: &str) {
+        for ((mut wanted, file), shared) in core::mem::take(&mut self.all) {
+            let is_free =
+                shared.source.as_ref().is_some_and(|source| !matches!(source.kind, Kind::Pixi | Kind::Conda));
+            if is_free && !wanted.python.as_ref().is_some_and(|own| is_version_of(own, version)) {
+                wanted.python = Some(version.to_owned());
+            }
+            self.all.insert((wanted, file), shared);
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -211,6 +223,11 @@ impl Environments {
         }
         Ok(all)
     }
+}
+
+/// Whether a version such as `3.12.4` belongs to a minor one such as `3.12`.
+pub fn is_version_of(version: &str, minor: &str) -> bool {
+    version.strip_prefix(minor).is_some_and(|rest| !rest.starts_with(|next: char| next.is_ascii_digit()))
 }
 
 fn stand_in(number: usize) -> Digest {

@@ -64,8 +64,25 @@ async fn read_with<T: Send + 'static>(
         }
         Ok::<(), Error>(())
     };
-    let (received, read) = (received.await, reading.await.map_err(damaged)?);
-    received.and(read)
+    let received = received.await;
+    received.and(reading.await.map_err(damaged)?)
+}
+
+/// Copies one file of an archive. Returns whether it is executable, or `None` if the archive lacks it.
+pub async fn copy_member(body: Body, path: PathBuf, mut to: std::fs::File) -> Result<Option<bool>, Error> {
+    let copy = move |archive| {
+        for member in tar::Archive::new(archive).entries().map_err(damaged)? {
+            let mut member = member.map_err(damaged)?;
+            if member.header().entry_type().is_file()
+                && plain_path(&member.path_bytes()).as_ref() == Some(&path)
+            {
+                io::copy(&mut member, &mut to).map_err(|error| Error::io("copy", path.display(), &error))?;
+                return Ok(Some(member.header().mode().map_err(damaged)? & 0o100 != 0));
+            }
+        }
+        Ok(None)
+    };
+    read_with(body, copy).await
 }
 
 /// Unpacks the archive below a directory. Returns the paths of its files.

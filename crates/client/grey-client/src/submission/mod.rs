@@ -22,7 +22,7 @@ use prepare::Ready;
 use crate::Reporter;
 use crate::connection::session::{Target, connect};
 use crate::connection::submit::{Keyed, note_duplicate, submit_job, warn_of};
-use crate::environment::{BuildSettings, Environments};
+use crate::environment::{BuildSettings, Built, Environments};
 use crate::error::Error;
 use crate::files::commit::MAX_OTHER_LABELS;
 use crate::files::local_inputs::Reading;
@@ -38,6 +38,8 @@ pub enum Origin {
     Map,
     Submit,
     Schedule,
+    /// A program, which completes the request and submits it itself.
+    Call,
 }
 
 /// A job whose files have been read, and not sent.
@@ -119,7 +121,7 @@ impl<'a> Submission<'a> {
         }
         // Retries would wait for room in the quota.
         let client = if request.within_quota { client.with_retries(None) } else { client };
-        Ok(Sent { client, request, shell_variables, inputs, target, reporter })
+        Ok(Sent { client, request, built, shell_variables, inputs, target, reporter })
     }
 }
 
@@ -127,8 +129,9 @@ impl<'a> Submission<'a> {
 pub struct Sent<'a> {
     pub client: Client,
     pub request: JobRequest,
+    pub built: Vec<Built>,
+    pub inputs: Inputs,
     shell_variables: BTreeSet<String>,
-    inputs: Inputs,
     target: &'a Target,
     reporter: &'a dyn Reporter,
 }

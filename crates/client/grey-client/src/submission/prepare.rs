@@ -80,6 +80,17 @@ impl Answers {
     }
 }
 
+/// The answer to all questions: the word of `--ignored`, or else that of its variable.
+pub fn answer_to_all(word: Option<&str>) -> Result<Option<Answer>, Error> {
+    let of_shell = std::env::var(grey_variables::IGNORED).ok().filter(|word| !word.is_empty());
+    match word.or(of_shell.as_deref()) {
+        None => Ok(None),
+        Some("send") => Ok(Some(Answer::Send)),
+        Some("leave") => Ok(Some(Answer::Leave)),
+        Some(_) => Err(Error::usage(format!("{} must be `send` or `leave`", grey_variables::IGNORED))),
+    }
+}
+
 impl Preparation<'_> {
     /// Builds a job, and again after each decision that changes its files.
     pub fn run(
@@ -169,7 +180,7 @@ impl Preparation<'_> {
         let Some(given) = ask(&open, &proposed, reporter) else {
             let message = format!("tasks get these only if you say so:{}", screen(&open, &proposed));
             return Err(Error { exit_status: REFUSED, ..Error::failed(message) }.hint(format!(
-                "to record these answers: {}\n  or decide for one command, with --ignored send or --ignored leave",
+                "to record these answers: {}\n  or decide for one command, with --ignored send or --ignored leave, or GREY_IGNORED",
                 settling_command(&open, &proposed)
             )));
         };

@@ -2,6 +2,7 @@
 
 pub mod bars;
 pub mod job;
+pub mod logs;
 pub mod task;
 
 /// Time until a wait says why nothing runs, in milliseconds.

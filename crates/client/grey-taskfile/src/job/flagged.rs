@@ -220,21 +220,7 @@ impl FlaggedTask {
     /// Flags contradict each other, or a file cannot be read.
     pub fn prepare(&self, command: &[String], job: &JobRequest, inputs: Inputs) -> Result<Prepared, Error> {
         self.check_inputs()?;
-        let mut document = self.document(command, job)?;
-        document.insert("version".to_owned(), NEWEST_VERSION.into());
-        let job = serde_json::from_value(document.into()).map_err(|error| Error::usage(error.to_string()))?;
-        let no_text = syntax::parse(Format::Json, "{}").map_err(|_| Error::failed("`{}` is no JSON"))?;
-        let context = Context { defaults: self.defaults.as_ref(), ..Context::default() };
-        let mut builder = Builder::new(Format::Toml, Path::new(""), Problems::new(&no_text), inputs, context);
-        builder.add(job);
-        if let Some(error) = builder.first_error {
-            return Err(error);
-        }
-        if let Some(problem) = builder.problems.take().0.into_iter().next() {
-            return Err(Error::usage(problem.message));
-        }
-        // The notes are about the habits of task files. A shell has already expanded the words of a command.
-        Ok(Prepared { notes: Vec::new(), ..builder.prepared })
+        prepare_document(self.document(command, job)?, self.defaults.as_ref(), inputs)
     }
 
     /// The same job as a task file in TOML. It belongs in the current directory, where it gets the same defaults.
@@ -264,6 +250,28 @@ impl FlaggedTask {
         let gap = if text.starts_with('[') { "\n" } else { "" };
         Ok(format!("version = {NEWEST_VERSION}\n{gap}{text}"))
     }
+}
+
+/// The job of a document that has no text, so that its first problem is the error.
+pub(super) fn prepare_document(
+    mut document: Options,
+    defaults: Option<&ProjectDefaults>,
+    inputs: Inputs,
+) -> Result<Prepared, Error> {
+    document.insert("version".to_owned(), NEWEST_VERSION.into());
+    let job = serde_json::from_value(document.into()).map_err(|error| Error::usage(error.to_string()))?;
+    let no_text = syntax::parse(Format::Json, "{}").map_err(|_| Error::failed("`{}` is no JSON"))?;
+    let context = Context { defaults, ..Context::default() };
+    let mut builder = Builder::new(Format::Toml, Path::new(""), Problems::new(&no_text), inputs, context);
+    builder.add(job);
+    if let Some(error) = builder.first_error {
+        return Err(error);
+    }
+    if let Some(problem) = builder.problems.take().0.into_iter().next() {
+        return Err(Error::usage(problem.message));
+    }
+    // The notes are about the habits of task files. A shell has already expanded the words of a command.
+    Ok(Prepared { notes: Vec::new(), ..builder.prepared })
 }
 
 /// Moves the credentials that `--env` has taken from the shell among the secret variables.

@@ -4,6 +4,7 @@
 mod agreement;
 mod braces;
 mod builder;
+mod call;
 #[cfg(test)]
 mod check_tests;
 mod empty;
@@ -30,6 +31,7 @@ mod tests;
 mod version_tests;
 
 pub use builder::{Context, Kind, Prepared, ScheduleSettings, TaskFacts};
+pub use call::CallOptions;
 pub use file::{MAX_FILE_BYTES, PipedFile, of_other_system, read, read_in, read_piped};
 pub use flagged::FlaggedTask;
 pub use line::{check_line, translated};

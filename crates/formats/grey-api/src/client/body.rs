@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
-use hyper::Response;
 use hyper::body::{Frame, SizeHint};
+use hyper::{HeaderMap, Response};
 use parking_lot::Mutex;
 
 use super::ClientError;
@@ -30,15 +30,13 @@ pub struct Body {
     frames: Mutex<HttpBody>,
     address: String,
     status: u16,
-    attempt: Option<u32>,
+    headers: HeaderMap,
 }
 
 impl Body {
     pub(super) fn of(response: Response<HttpBody>, address: String) -> Body {
-        let attempt = response.headers().get("grey-attempt");
-        let attempt = attempt.and_then(|value| value.to_str().ok()?.parse().ok());
-        let status = response.status().as_u16();
-        Body { frames: Mutex::new(response.into_body()), address, status, attempt }
+        let (head, frames) = response.into_parts();
+        Body { frames: Mutex::new(frames), address, status: head.status.as_u16(), headers: head.headers }
     }
 
     /// The status of the response: 200, or 204 if a stream has nothing more to send.
@@ -48,7 +46,12 @@ impl Body {
 
     /// The task's attempt that produced the body, if any.
     pub fn attempt(&self) -> Option<u32> {
-        self.attempt
+        self.header("grey-attempt")?.parse().ok()
+    }
+
+    /// The value of a header of the response, if it is text.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
     }
 
     /// The next piece; `None` at the end.

@@ -11,6 +11,7 @@ mod expired_certificate;
 mod failover;
 pub(crate) mod in_process;
 mod network;
+pub(crate) mod relay;
 mod request_body;
 pub(crate) mod retry;
 pub(crate) mod slow_response;
@@ -357,7 +358,7 @@ impl Client {
             head = head.header(token::TENANT_HEADER, tenant);
         }
         for (name, value) in &request.headers {
-            head = head.header(*name, value);
+            head = head.header(name.as_ref(), value);
         }
         head.body(()).map_err(|error| {
             refused(Problem::new(

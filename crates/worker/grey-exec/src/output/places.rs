@@ -31,12 +31,12 @@ pub(crate) fn keeps_all(spec: &TaskSpec) -> bool {
 
 /// Whether a task has a home beside its working directory, so that the caches and settings of programs are no outputs.
 pub(crate) fn has_own_home(spec: &TaskSpec) -> bool {
-    // A hidden input, such as `.gitconfig`, is meant for the home.
+    // A hidden input, such as `.gitconfig`, is meant for the home. Those of Grey's own clients are not.
     let directories = spec.options.directories.iter().flatten().map(|directory| &directory.path);
     let mut paths = spec.inputs.iter().map(|file| &file.path).chain(directories);
     has_project(spec)
         || spec.options.download_cache.is_some()
-        || (keeps_all(spec) && !paths.any(|path| path.starts_with('.')))
+        || (keeps_all(spec) && !paths.any(|path| path.starts_with('.') && !path.starts_with(".grey/")))
 }
 
 fn works_at_home(spec: &TaskSpec) -> bool {

@@ -9,6 +9,7 @@ mod handover;
 pub(crate) mod history;
 mod privacy;
 mod report;
+mod series;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,8 @@ pub use handover::{Handover, StoredContent};
 use history::History;
 use parking_lot::{Mutex, MutexGuard};
 pub use report::{CONFLICT, listed};
+use series::Turn;
+pub use series::{Clashes, Series};
 
 use super::local_files::{Part, directory_of, write_link};
 use crate::error::Error;
@@ -53,6 +56,9 @@ enum Way {
     Spared,
 }
 
+/// Gives the path at which an output lands, or `None` for one that is not the user's.
+type Translation = Box<dyn Fn(&Path) -> Option<&Path> + Send>;
+
 /// A directory for results. All paths are relative to it.
 pub struct Landing {
     /// It may be a symlink, because the user has named it.
@@ -78,6 +84,10 @@ struct State {
     /// This fetch's directory in [`KEPT`], once it has one.
     kept: Option<PathBuf>,
     conflicts: BTreeSet<PathBuf>,
+    /// The places of the task's versions of those, and of the files below them.
+    set_beside: BTreeMap<PathBuf, PathBuf>,
+    translation: Option<Translation>,
+    turn: Option<Turn>,
     displaced: BTreeSet<PathBuf>,
     outdated: BTreeSet<PathBuf>,
     /// The times of the entries that do not get [`Landing::file_time`].
@@ -95,6 +105,12 @@ struct State {
     strays: BTreeSet<PathBuf>,
     /// The entries that have arrived, if the fetch updates an earlier one.
     arrived: Option<BTreeMap<PathBuf, PathContent>>,
+}
+
+impl State {
+    fn translated<'a>(&self, path: &'a Path) -> Option<&'a Path> {
+        self.translation.as_ref().map_or(Some(path), |translation| translation(path))
+    }
 }
 
 fn failed<'a>(action: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Error + 'a {
@@ -179,6 +195,16 @@ impl Landing {
         self.state().cluster = Some(cluster);
     }
 
+    /// Lets outputs land at the paths that this function returns, and leaves out those for which it returns none.
+    pub fn translate(&self, translation: impl Fn(&Path) -> Option<&Path> + Send + 'static) {
+        self.state().translation = Some(Box::new(translation));
+    }
+
+    /// For each local path with a conflict, the place of the task's version.
+    pub fn set_beside(&self) -> BTreeMap<PathBuf, PathBuf> {
+        self.state().set_beside.clone()
+    }
+
     /// Tells when an earlier command has submitted the job.
     pub fn set_submitted(&self, time: SystemTime) {
         self.state().submitted = Some(time);
@@ -202,18 +228,20 @@ impl Landing {
     /// Creates a directory with those above it.
     pub fn create_directory(&self, path: &Path) -> Result<(), Error> {
         let mut state = self.state();
+        let Some(path) = state.translated(path) else { return Ok(()) };
         state.note_arrival(path, &PathContent::Directory);
         self.way(&mut state, path).map(drop)
     }
 
     /// Begins a file.
     pub fn begin(&self, path: &Path) -> Result<Part, Error> {
+        let is_private = self.state().private.has(&portable(path));
+        let path = self.state().translated(path).unwrap_or(Path::new(""));
         let directory = match self.way(&mut self.state(), directory_of(path))? {
             Way::Open => self.top.join(directory_of(path)),
             Way::Blocked | Way::Spared => self.top.clone(),
         };
         let time = self.state().times.get(path).copied().unwrap_or_else(|| self.file_time());
-        let is_private = self.state().private.has(&portable(path));
         Part::create(&directory, time, is_private).map_err(failed("write", &self.top.join(path)))
     }
 
@@ -258,7 +286,16 @@ impl Landing {
         incoming: &PathContent,
         write: impl FnOnce(&Path, Option<&Metadata>) -> io::Result<()>,
     ) -> Result<(), Error> {
-        let (state, local) = (&mut *self.state(), self.top.join(path));
+        let state = &mut *self.state();
+        let Some(path) = state.translated(path) else { return Ok(()) };
+        let local = self.top.join(path);
+        // A call that has only opened an input for writing must not replace the file that its program has open.
+        if state.turn.is_some() && state.originals.sent.get(path) == Some(incoming) {
+            return Ok(());
+        }
+        if let Some(place) = self.place_of_rival(state, path, incoming)? {
+            return write(&place, None).map_err(failed("write", &place));
+        }
         state.note_arrival(path, incoming);
         if is_stray(path) && state.strays.insert(path.to_owned()) && path.starts_with(KEPT) {
             self.way(state, Path::new(KEPT))?;
@@ -272,10 +309,12 @@ impl Landing {
         };
         if action == Action::Conflict {
             let place = self.kept_path(state, FROM_TASK, path)?;
+            state.set_beside.insert(local, place.clone());
             return write(&place, None).map_err(failed("write", &place));
         }
         if action != Action::Skip {
             write(&local, replaced.as_ref()).map_err(failed("write", &local))?;
+            state.note_landed(path, incoming);
         }
         Ok(())
     }
@@ -388,6 +427,12 @@ impl Landing {
     /// The place of a version that cannot have its own path. Its directory exists afterwards.
     fn kept_path(&self, state: &mut State, side: &str, path: &Path) -> Result<PathBuf, Error> {
         let all = self.top.join(KEPT);
+        // An earlier fetch of the series may have put another version there.
+        if state.turn.is_some() {
+            state.kept.take_if(|kept| {
+                kept.join(side).join(path).symlink_metadata().is_ok_and(|facts| !facts.is_dir())
+            });
+        }
         let kept = match &state.kept {
             Some(kept) => kept,
             None => {
