@@ -13,7 +13,6 @@ import sys
 import pytest
 
 import grey
-from grey import programs
 from grey.worker.connection import MAX_KEPT_BYTES, READ_BYTES, Connection
 from grey.worker.formats import message
 
@@ -26,7 +25,7 @@ def test_processes_serve_calls_where_entering_is_forbidden_and_their_proof_names
         assert [call.result(60) for call in calls] == [""] * 3
         [task] = {call.task for call in calls}
         with pytest.raises(grey.RefusedError, match="the task itself forbids"):
-            programs.start(client.transport, task, ["true"])
+            client.exec(task, ["true"])
     assert '"process+not-entered+channel"' in json.dumps(calls[0].proof())
 
 

@@ -16,7 +16,7 @@ from conftest import reserved_port, run
 
 import grey
 from grey import aio, types
-from grey.local import find_binary
+from grey.binary import find_binary
 
 WRITES = ["sh", "-c", 'sort numbers; echo said >&2; date > "$GREY_OUT/now.txt"']
 
@@ -199,8 +199,8 @@ def test_executor_of_a_tenant_uploads_again_after_each_loss_of_its_content(tmp_p
             return submit(*arguments, **options)
 
         monkeypatch.setattr(client, "submit", submit_after_restart)
-        # A call with retries has a task of its own.
-        with client, grey.Executor(client, options=grey.Options(retries=1)) as executor:
+        # Such a call has a task of its own.
+        with client, grey.Executor(client, options=grey.Options(at_most_once=True)) as executor:
             assert executor.submit(len, bytes(1 << 20)).result(60) == 1 << 20
         assert not restarts
 
@@ -243,12 +243,18 @@ def wait_for(client):
             return
 
 
-def test_local_cluster_starts_on_demand_and_names_a_missing_binary(tmp_path, monkeypatch):
+def test_local_cluster_starts_on_demand(tmp_path):
     with grey.Client(data_dir=tmp_path / ("long" * 30)) as client:
         assert client.cluster()["class"] == "local"
         client.request("POST", "/v1/cluster/shutdown")
-    monkeypatch.setenv("GREY_BIN", str(tmp_path / "none"))
-    with grey.Client(data_dir=tmp_path / "other") as client, pytest.raises(grey.GreyError, match="cannot start"):
+
+
+def test_local_cluster_that_cannot_start_is_unreachable(tmp_path):
+    (tmp_path / "file").touch()
+    with (
+        grey.Client(data_dir=tmp_path / "file/data") as client,
+        pytest.raises(grey.UnreachableError, match="file/data"),
+    ):
         client.cluster()
 
 

@@ -1,46 +1,45 @@
-"""Requests to servers that hang, on sockets of the test."""
+"""Requests to a cluster of several servers, of which some fail."""
 
 from __future__ import annotations
 
-import socket
-
 import pytest
+from fake_server import refusal, serving
 
-from grey import failover
-from grey.cluster import Address
+import grey
 
-FIRST, SECOND = Address("https", "first", 1), Address("https", "second", 1)
+ANSWER = 200, {}, {"job": "j1"}
 
 
-@pytest.mark.parametrize(
-    ("first", "second", "breaks"),
-    [
-        (TimeoutError, None, True),
-        (TimeoutError, TimeoutError, False),
-        (ConnectionError, None, False),
-        (None, None, False),
-    ],
-)
-def test_request_breaks_only_if_its_server_hangs_and_another_answers(monkeypatch, first, second, breaks):
-    monkeypatch.setattr(failover, "PROBE_INTERVAL", 0.01)
-    ours, theirs = socket.socketpair()
-    probed, left = [], []
+@pytest.fixture
+def servers():
+    with serving() as first, serving() as second:
+        yield first, second
 
-    class Connection:
-        def __init__(self, address):
-            self.address = address
 
-        def connect(self):
-            probed.append(self.address)
-            if self.address == FIRST and probed.count(FIRST) == 3 and not left:
-                theirs.send(b"answer")
-            if error := first if self.address == FIRST else second:
-                raise error
+@pytest.fixture
+def client(servers):
+    return grey.Client(",".join(server.address for server in servers))
 
-        def close(self):
-            pass
 
-    with ours, theirs:
-        failover.Watchdog([FIRST, SECOND], Connection, left.append).watch(ours, FIRST)
-        assert ours.recv(10) == (b"" if breaks else b"answer")
-    assert (FIRST in left) == breaks
+def test_client_leaves_a_server_that_is_away_and_stays_with_the_next(servers, client):
+    first, second = servers
+    first.answers, second.answers = [lambda: first.leave(ANSWER)], [ANSWER] * 2
+    for _ in range(3):
+        client.cluster()
+    assert (len(first.requests), len(second.requests), len(second.connections)) == (1, 2, 1)
+
+
+@pytest.mark.parametrize("is_away", [False, True])
+def test_submission_goes_to_the_next_server_with_the_same_key(servers, client, is_away):
+    first, second = servers
+    first.answers, second.answers = [first.leave if is_away else refusal("unavailable")], [ANSWER]
+    assert client.submit({"command": ["true"]})["job"] == "j1"
+    assert first.requests[0][2]["Idempotency-Key"] == second.requests[0][2]["Idempotency-Key"]
+
+
+def test_error_names_every_server_that_is_away(servers, client):
+    for server in servers:
+        server.leave()
+    with pytest.raises(grey.UnreachableError) as raised:
+        client.cluster()
+    assert all(server.address in str(raised.value) for server in servers)

@@ -9,12 +9,12 @@ import pytest
 import grey
 
 
-def test_incomplete_result_warns_each_time_and_unnamed_files_never(client, caplog):
-    lacking = "echo a > o; mkfifo other"
+def test_incomplete_result_warns_each_time_and_unnamed_files_once(client, caplog):
+    unnamed, lacking = "echo a > o; touch scratch", "echo a > o; mkfifo other"
     with grey.Executor(client, options=grey.Options(outputs=["o*"])) as executor:
-        for command in ("echo a > o; touch scratch", lacking, lacking):
+        for command in [unnamed, lacking] * 2:
             executor.submit(os.system, command).result()
-    assert "scratch" not in caplog.text
+    assert caplog.text.count("scratch") == 1
     assert caplog.text.count("left out: ") == 2
 
 

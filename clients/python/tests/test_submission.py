@@ -12,8 +12,8 @@ import grey
 from grey.scheduling import submission
 from grey.shipping import bundle
 
-# A call with retries has a task of its own.
-SINGLY = grey.Options(cpu="1m", retries=1)
+# Such a call has a task of its own.
+SINGLY = grey.Options(cpu="1m", at_most_once=True)
 
 
 @pytest.fixture

@@ -63,7 +63,7 @@ def test_process_of_a_cancelled_call_counts_as_cancelled(client):
 
 
 def test_call_with_a_task_of_its_own_has_the_name_of_its_function(client):
-    with grey.Executor(client, name="study", options=grey.Options(retries=1)) as executor:
+    with grey.Executor(client, name="study", options=grey.Options(at_most_once=True)) as executor:
         call = executor.submit(abs, 1)
     assert client.task(call.task)["name"] == "abs"
     assert "1 call" in run("job", "status", jobs_of(executor)[0]["id"]).stdout

@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import gzip
+import hashlib
+import json
 import os
 
 import pytest
+from fake_server import serving
 
 import grey
-from grey.client import digest_of
 
-SIZE = 200_000
+# A smaller file would be sent in a batch.
+SIZE = 4 << 20
+
+
+def blob_of(content):
+    return {"digest": hashlib.sha256(content).hexdigest(), "size_bytes": len(content)}
 
 
 @pytest.mark.parametrize(
@@ -17,28 +25,41 @@ SIZE = 200_000
     [(b"a" * (SIZE + 9), True), (b"a" * 9, False), (b"b" * SIZE, False)],
     ids=["grown", "cut", "new"],
 )
-def test_file_that_changes_during_its_upload_arrives_as_it_was_or_is_named(tmp_path, monkeypatch, later, is_sent):
+def test_file_that_changes_during_its_upload_arrives_as_it_was_or_is_named(tmp_path, later, is_sent):
     (path := tmp_path / "log").write_bytes(b"a" * SIZE)
-    with grey.Client() as client:
-        usual = client._upload
+    with serving() as server:
 
-        def changing(file, size_bytes):
-            read = file.read
+        def change_and_ask_for_it():
+            path.write_bytes(later)
+            return 200, {}, {"missing": json.loads(server.requests[-1][3])["digests"]}
 
-            def read_and_change(size):
-                content = read(size)
-                path.write_bytes(later)
-                return content
-
-            monkeypatch.setattr(file, "read", read_and_change)
-            return usual(file, size_bytes)
-
-        monkeypatch.setattr(client, "_upload", changing)
+        server.answers = [change_and_ask_for_it, lambda: (200, {}, blob_of(server.requests[-1][3]))]
+        client = grey.Client(server.address)
         if is_sent:
-            assert client.upload(path)["digest"] == digest_of(b"a" * SIZE)
+            assert client.upload(path) == blob_of(b"a" * SIZE) == blob_of(server.requests[-1][3])
         else:
             with pytest.raises(grey.ConfigurationError, match="log changed while it was sent"):
                 client.upload(path)
+
+
+def test_upload_raises_the_error_of_its_file(client, tmp_path):
+    (tmp_path / "cut.gz").write_bytes(gzip.compress(b"rows")[:-4])
+    with gzip.open(tmp_path / "cut.gz") as file, pytest.raises(EOFError):
+        client.upload(file)
+
+
+def test_upload_reads_a_file_whose_name_is_not_text(client, tmp_path):
+    (path := tmp_path / os.fsdecode(b"caf\xe9")).write_bytes(b"a" * SIZE)
+    assert client.upload(path) == blob_of(b"a" * SIZE)
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_upload_reads_a_large_file_by_the_path_of_its_descriptor(client, tmp_path, is_removed):
+    (path := tmp_path / "large").write_bytes(b"a" * SIZE)
+    with path.open("rb") as file:
+        if is_removed:
+            path.unlink()
+        assert client.upload(f"/dev/fd/{file.fileno()}") == blob_of(b"a" * SIZE)
 
 
 def test_file_of_a_directory_result_is_found_by_its_path_and_replaces_a_symlink(client, tmp_path):

@@ -1,83 +1,32 @@
-"""Retries, against a server of the test that answers as it is told."""
+"""Requests and their retries, against a server of the test that answers as it is told."""
 
 from __future__ import annotations
 
-import asyncio
+import array
+import io
 import json
-import os
-import socket
-import threading
+import math
 import time
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from types import SimpleNamespace
 
 import pytest
+from fake_server import Handler, refusal, serving, silent_server
 
 import grey
-from grey import transport
-
-
-class Server(ThreadingHTTPServer):
-    """Answers with the next of `answers`: a status, headers and a body, raw bytes, or None to break the connection."""
-
-    daemon_threads = True
-
-    def __init__(self):
-        super().__init__(("127.0.0.1", 0), Handler)
-        self.answers, self.requests = [], []
-        self.connections = set()
-
-
-class Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def do_GET(self):
-        length = int(self.headers.get("Content-Length", 0))
-        self.server.requests.append((self.command, self.path, dict(self.headers), self.rfile.read(length)))
-        self.server.connections.add(self.client_address)
-        answer = self.server.answers.pop(0)
-        if answer is None:
-            self.close_connection = True
-            return
-        if isinstance(answer, bytes):
-            self.wfile.write(answer)
-            self.close_connection = True
-            return
-        status, headers, body = answer
-        content = body if isinstance(body, bytes) else json.dumps(body).encode()
-        self.send_response(status)
-        for name, value in {"Content-Length": str(len(content)), **headers}.items():
-            self.send_header(name, value)
-        self.end_headers()
-        self.wfile.write(content)
-        self.close_connection = "Content-Length" in headers
-
-    do_POST = do_DELETE = do_GET  # noqa: N815
-
-    def log_message(self, *_):
-        pass
 
 
 @pytest.fixture
 def server():
-    with Server() as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
-        thread.start()
+    with serving() as server:
         yield server
-        server.shutdown()
-        thread.join()
 
 
 @pytest.fixture
 def client(server):
-    with grey.Client(f"http://127.0.0.1:{server.server_port}", token="secret") as client:
+    with grey.Client(server.address, token="secret") as client:
         yield client
 
 
-def refusal(code, status=503, **members):
-    return status, {"Retry-After": "0"}, {"code": code, "detail": "no", "status": status, **members}
-
-
+BLOB = 200, {}, {"digest": "0" * 64, "size_bytes": 0}
 CREATED = 200, {}, {"job": "j1", "first_task": "t1", "tasks": 1, "duplicate": False}
 
 
@@ -89,8 +38,7 @@ def test_submission_is_repeated_with_the_same_key_after_refusals_and_a_broken_co
 
 
 def test_retry_waits_as_long_as_the_server_asks(server, client):
-    status, _, body = refusal("rate_exceeded", 429)
-    server.answers = [(status, {"Retry-After": "1"}, body), CREATED]
+    server.answers = [refusal("rate_exceeded", 429, retry_after_ms=1000), CREATED]
     begun = time.monotonic()
     client.submit({"command": ["true"]})
     assert time.monotonic() - begun >= 1
@@ -146,46 +94,33 @@ def test_events_of_a_job_mark_a_gap_after_a_broken_connection(server, client):
     assert [event["kind"] for event in client.events("j1")] == ["lagged", "job_ended"]
 
 
-def test_wait_outlasts_a_restart_but_not_a_wrong_address(server, client, monkeypatch):
-    failures = [grey.UnreachableError("away")] * 2
-    send = client.transport.request
-
-    def request(method, path, **options):
-        if failures and path == "/v1/jobs/j1":
-            raise failures.pop()
-        return send(method, path, **options)
-
-    monkeypatch.setattr(client.transport, "request", request)
+def test_wait_fails_at_a_wrong_address(server, client):
+    server.leave()
     with pytest.raises(grey.UnreachableError):
         client.wait_job("j1")
-    server.answers = [(200, {}, {}), (200, {}, {"ended": True})]
-    client.cluster()
+
+
+def test_wait_outlasts_a_restart_also_as_the_first_request_of_its_client(server, client):
+    def hold_until_restart():
+        is_held = "wait_ms" in server.requests[-1][1]
+        return server.restart() if is_held else (200, {}, {"ended": False})
+
+    server.answers = [hold_until_restart, server.restart, (200, {}, {"ended": True})]
     assert client.wait_job("j1")["ended"]
-    assert not failures
+
+
+def test_wait_accepts_an_infinite_timeout(server, client):
+    server.answers = [(200, {}, {"ended": True})]
+    assert client.wait_job("j1", timeout=math.inf)["ended"]
 
 
 def test_upload_sends_whole_views_and_repeats_a_file_from_its_offset(server, client):
-    import array
-    import io
-
-    server.answers = [(200, {}, {}), None, (200, {}, {})]
+    server.answers = [BLOB, None, BLOB]
     client.upload(memoryview(array.array("d", [0.0] * 10)))
     file = io.BytesIO(b"head\nrows\n")
     file.readline()
     client.upload(file)
     assert [body for *_, body in server.requests] == [bytes(80), b"rows\n", b"rows\n"]
-
-
-def test_time_of_a_held_poll_does_not_count_against_its_retries(server, client, monkeypatch):
-    class Held(list):
-        def pop(self, position):
-            time.sleep(0.6 if len(self) == 2 else 0)
-            return super().pop(position)
-
-    monkeypatch.setattr(transport, "HELD_AFTER", 0.1)
-    monkeypatch.setattr(transport, "RETRY_DEADLINE", 0.5)
-    server.answers = Held([refusal("unavailable"), (200, {}, {"ended": True})])
-    assert client.wait_job("j1")["ended"]
 
 
 def test_refusal_of_a_proxy_is_retried(server, client):
@@ -204,9 +139,12 @@ def test_followed_log_continues_after_a_broken_connection_in_the_same_attempt(se
     server.answers = [broken, (200, {"Grey-Attempt": "1"}, b"two")]
     assert b"".join(client.follow_logs("t1")) == b"one two"
     assert "offset=4" in server.requests[1][1]
+
+
+def test_followed_log_of_a_lost_attempt_ends_without_the_output_of_the_next(server, client):
+    broken = 200, {"Grey-Attempt": "1", "Content-Length": "9"}, b"one "
     server.answers = [broken, (200, {"Grey-Attempt": "2"}, b"other"), refusal("not_found", 404)]
-    with pytest.raises(grey.GreyError, match="attempt 1 of task t1 has ended"):
-        list(client.follow_logs("t1"))
+    assert b"".join(client.follow_logs("t1")) == b"one "
 
 
 def test_wait_ends_at_its_timeout_while_there_is_no_leader(server, client):
@@ -244,7 +182,7 @@ def test_writes_that_set_a_value_are_repeated_and_others_are_not(server, client)
 
 def test_request_writes_its_query_and_names_a_response_without_json(server, client):
     server.answers = [(200, {"Content-Type": "text/plain"}, b"ready")]
-    with pytest.raises(grey.GreyError, match="text/plain, and not with JSON"):
+    with pytest.raises(grey.GreyError, match="with something else than JSON"):
         client.request("GET", "/v1/jobs?limit=1", query={"stale": True})
     assert server.requests[0][1] == "/v1/jobs?limit=1&stale=true"
 
@@ -318,144 +256,69 @@ BROKEN_BODY = 200, {"Content-Length": "99"}, b'{"job"'
 
 
 def test_repeatable_request_is_repeated_after_a_broken_body_and_others_are_not(server, client):
-    server.answers = [BROKEN_BODY, CREATED] * 4 + [BROKEN_BODY]
-    assert client.submit({"command": ["true"]}) == client.job("j1") == client.upload(b"rows") == CREATED[2]
-    assert json.loads(client.metrics()) == CREATED[2]
+    server.answers = [BROKEN_BODY, CREATED] * 3 + [BROKEN_BODY, BLOB, BROKEN_BODY]
+    assert client.submit({"command": ["true"]}) == client.job("j1") == json.loads(client.metrics()) == CREATED[2]
+    assert client.upload(b"rows") == BLOB[2]
     with pytest.raises(grey.BrokenConnectionError):
         client.create_token("ci", "viewer")
     assert len(server.requests) == 9
 
 
-def unreachable_after_a_request(server, client, monkeypatch, times):
-    """Let so many attempts find no server once the first request has arrived."""
-    connect, failures = client.transport._open, iter(range(times))
-
-    def opened():
-        if server.requests and next(failures, None) is not None:
-            raise grey.UnreachableError("away")
-        return connect()
-
-    monkeypatch.setattr(client.transport, "_open", opened)
-    monkeypatch.setattr(transport, "FIRST_WAIT", 0.001)
-
-
-def test_submission_that_broke_waits_for_an_unreachable_cluster(server, client, monkeypatch):
-    server.answers = [None, CREATED]
-    unreachable_after_a_request(server, client, monkeypatch, 3)
+@pytest.mark.parametrize("answer", [None, refusal("outcome_unknown")], ids=["broken", "unknown"])
+def test_submission_that_may_have_had_an_effect_waits_for_an_unreachable_cluster(server, client, answer):
+    server.answers = [lambda: server.restart(answer), CREATED]
     assert client.submit({"command": ["true"]})["job"] == "j1"
 
 
-@pytest.mark.parametrize(
-    ("answer", "error"),
-    [
-        (None, grey.BrokenConnectionError),
-        (refusal("outcome_unknown"), grey.RefusedError),
-        (refusal("overloaded"), grey.UnreachableError),
-    ],
-)
-def test_submission_ends_as_unreachable_only_if_it_had_no_effect(server, client, monkeypatch, answer, error):
-    server.answers = [answer]
-    unreachable_after_a_request(server, client, monkeypatch, 10_000)
-    # Only the other errors wait for the deadline, and a slow first answer must not use it up.
-    monkeypatch.setattr(transport, "RETRY_DEADLINE", 60 if error is grey.UnreachableError else 0.2)
-    with pytest.raises(error):
+def test_submission_that_had_no_effect_ends_as_unreachable(server, client):
+    server.answers = [lambda: server.leave(refusal("overloaded"))]
+    with pytest.raises(grey.UnreachableError):
         client.submit({"command": ["true"]})
 
 
 def test_refusal_before_the_end_of_an_upload_is_raised_at_once(server, client, monkeypatch):
     def refuse(handler):
+        if handler.path == "/v1/blobs/missing":
+            digests = json.loads(handler.body())["digests"]
+            handler.send(200, {}, {"missing": digests})
+            return
         server.requests.append(handler.path)
         content = json.dumps(refusal("forbidden", 403)[2]).encode()
         handler.wfile.write(b"HTTP/1.1 403 Forbidden\r\nContent-Length: %d\r\n\r\n%b" % (len(content), content))
         handler.close_connection = True
 
     monkeypatch.setattr(Handler, "do_POST", refuse)
-    monkeypatch.setattr(transport, "RETRY_DEADLINE", 0.5)
     with pytest.raises(grey.RefusedError) as refused:
         client.upload(bytes(32 << 20))
-    assert (refused.value.code, len(server.requests)) == ("forbidden", 1)
+    assert (refused.value.code, server.requests) == ("forbidden", ["/v1/blobs"])
     server.answers = [(200, {}, {})]
     assert client.cluster() == {}
 
 
 @pytest.mark.parametrize("second", [BROKEN_BODY, (200, {}, b":\n\n")], ids=["broken", "closed"])
-def test_events_outlast_short_breaks_of_a_quiet_stream(server, client, monkeypatch, second):
-    read, clock = grey.client.server_sent, [1.0]
-
-    def quiet(response):
-        clock[0] += 2 * transport.RETRY_DEADLINE if len(server.requests) == 2 else 0
-        return read(response)
-
-    monkeypatch.setattr("grey.client.server_sent", quiet)
-    monkeypatch.setattr(grey.client, "time", SimpleNamespace(monotonic=lambda: clock[0], sleep=lambda _: None))
+def test_events_outlast_breaks_of_a_quiet_stream(server, client, monkeypatch, second):
+    monkeypatch.setattr(grey.client, "RECONNECT_WAIT", 0.001)
     server.answers = [BROKEN_BODY, second, BROKEN_BODY, (200, {}, b"event: job_ended\nid: 2.1\ndata: {}\n\n")]
     assert [event["kind"] for event in client.events("j1")] == ["job_ended"]
 
 
 @pytest.mark.parametrize("stream", [False, True])
-def test_waits_outlast_an_outage_of_any_length(server, client, monkeypatch, stream):
-    for module in (transport, grey.client):
-        monkeypatch.setattr(module, "RETRY_DEADLINE", 0)
-    monkeypatch.setattr(grey.client, "RECONNECT_WAIT", 0.001)
+def test_waits_outlast_an_outage_that_ends_other_requests(server, client, stream):
+    # Without a retry time, a refusal is final for a request that waits for nothing.
+    final = refusal("unavailable", retry_after_ms=None)
+    server.answers = [(200, {}, {}), final]
+    client.cluster()
+    with pytest.raises(grey.RefusedError):
+        client.job("j1")
     end = b"event: job_ended\nid: 2.1\ndata: {}\n\n" if stream else {"ended": True}
-    server.answers = [None, refusal("unavailable", retry_after_ms=1), (502, {}, b"<html>"), (200, {}, end)]
-    unreachable_after_a_request(server, client, monkeypatch, 20)
+    server.answers = [server.restart, final, (502, {}, b"<html>"), (200, {}, end)]
     assert list(client.events("j1")) if stream else client.wait_job("j1")
     assert not server.answers
 
 
-def test_events_end_if_each_stream_breaks_at_once(server, client, monkeypatch):
-    monkeypatch.setattr(grey.client, "RETRY_DEADLINE", 0.05)
-    monkeypatch.setattr(grey.client, "RECONNECT_WAIT", 0.01)
-    server.answers = [BROKEN_BODY] * 100
-    with pytest.raises(grey.BrokenConnectionError):
-        list(client.events("j1"))
-    assert server.answers
-
-
-@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_child_of_a_fork_opens_its_own_connection(server, client):
-    server.answers = [(200, {}, {})] * 3
-    client.cluster()
-    if (child := os.fork()) == 0:
-        try:
-            client.cluster()
-        finally:
-            os._exit(0)
-    os.waitpid(child, 0)
-    client.cluster()
-    assert (len(server.requests), len(server.connections)) == (3, 2)
-
-
-@pytest.fixture
-def silent():
-    """The listening socket of a server that answers nothing."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        listener.settimeout(60)
-        yield listener
-
-
-def test_wait_ends_at_its_timeout_although_the_server_is_silent(silent, monkeypatch):
-    monkeypatch.setattr(transport, "LATE_ANSWER_TIMEOUT", 0.1)
-    with grey.Client(f"http://127.0.0.1:{silent.getsockname()[1]}") as client, pytest.raises(TimeoutError):
-        client.wait_job("j1", timeout=0.1)
-
-
-def test_cancelled_wait_ends_its_connection_and_its_thread(silent):
-    async def cancel_a_wait():
-        before = set(threading.enumerate())
-        async with grey.AsyncClient(f"http://127.0.0.1:{silent.getsockname()[1]}") as client:
-            waiting = asyncio.ensure_future(client.wait_job("j1"))
-            connection, _ = await asyncio.to_thread(silent.accept)
-            threads = [thread for thread in set(threading.enumerate()) - before if thread.name == "grey-async"]
-            waiting.cancel()
-            await asyncio.wait([waiting])
-            return connection, threads
-
-    connection, [thread] = asyncio.run(cancel_a_wait())
-    with connection:
-        thread.join(60)
-    assert not thread.is_alive()
+def test_wait_ends_at_its_timeout_although_the_server_is_silent():
+    with silent_server() as (address, _), pytest.raises(TimeoutError, match="j1 has not ended within"):
+        grey.Client(address).wait_job("j1", timeout=0.1)
 
 
 def test_followed_log_has_the_rest_of_an_attempt_that_ended_while_it_was_away(server, client):
@@ -463,24 +326,16 @@ def test_followed_log_has_the_rest_of_an_attempt_that_ended_while_it_was_away(se
     cut_short = 200, {**first, "Content-Length": "99"}, b"begin "
     server.answers = [cut_short, (200, second, b"other"), (200, first, b"end")]
     assert b"".join(client.follow_logs("t1")) == b"begin end"
-    assert server.requests[2][1].endswith("offset=6&attempt=1")
+    assert server.requests[2][1].endswith("attempt=1&offset=6")
 
 
 def test_upload_reads_a_file_whose_size_is_unknown(server, client):
-    server.answers = [(200, {}, {})]
+    server.answers = [BLOB]
     client.upload("/proc/self/status")
     assert server.requests[0][3].startswith(b"Name:")
 
 
-def test_follower_of_a_waiting_task_outlasts_an_outage(server, client, monkeypatch):
-    server.answers = [(200, {}, {}), (200, {"Grey-Attempt": "1"}, b"hi")]
+def test_follower_of_a_waiting_task_outlasts_an_outage(server, client):
+    server.answers = [lambda: server.restart((200, {}, {})), (200, {"Grey-Attempt": "1"}, b"hi")]
     client.cluster()
-    request, outages = client.transport.request, [grey.UnreachableError("no cluster answers")]
-
-    def request_after_outages(*arguments, **options):
-        if outages:
-            raise outages.pop()
-        return request(*arguments, **options)
-
-    monkeypatch.setattr(client.transport, "request", request_after_outages)
     assert b"".join(client.follow_logs("t1")) == b"hi"

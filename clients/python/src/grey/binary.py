@@ -7,13 +7,20 @@ import shutil
 import subprocess
 import sysconfig
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from .errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from io import BufferedReader
 
 # The binary refuses any other than its own. `grey-sidecar` has the other end.
 PROTOCOL = "1"
 REINSTALL = "install the package again, with the binary of the same version; GREY_BIN names another one"
+# A process closes its connections a moment before it has ended.
+EXIT_SECONDS = 1.0
+# Windows has no sessions, and keeps Ctrl-C from a group that a process has of its own.
+CREATION_FLAGS = getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0)
 
 
 def find_binary() -> Path:
@@ -31,19 +38,33 @@ def find_binary() -> Path:
 def start(*arguments: str, **options: Any) -> subprocess.Popen[bytes]:
     """Start `grey @client`. In a session of its own, it leaves Ctrl-C to the program."""
     command = [str(find_binary()), "@client", PROTOCOL, *arguments]
+    options |= {"start_new_session": True, "creationflags": CREATION_FLAGS}
     try:
-        return subprocess.Popen(  # noqa: S603 - the command is ours
-            command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True, **options
-        )
+        return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, **options)  # noqa: S603
     except OSError as error:
+        if error.filename and error.filename == options.get("cwd"):
+            raise ConfigurationError(f"cannot use the directory {error.filename}: {error.strerror}") from error
         raise ConfigurationError(f"cannot run {command[0]}: {error}", REINSTALL) from error
 
 
+def check_fit(process: subprocess.Popen[bytes]) -> None:
+    """Wait for the first output of a process. Raises `ConfigurationError` unless it is a frame."""
+    first = cast("BufferedReader", process.stdout).peek()
+    # As the highest byte of a frame's length, a character of text would mean 512 MiB or more.
+    if not first or first[1:2] >= b" ":
+        raise misfit(process)
+
+
 def misfit(process: subprocess.Popen[bytes]) -> ConfigurationError:
-    """The error for a process that has ended without a word."""
-    binary, status = find_binary(), process.wait()
+    """The error for a process that gives no answer."""
+    binary = find_binary()
+    try:
+        status = process.wait(EXIT_SECONDS)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        status = 0
     if status < 0:
         return ConfigurationError(f"{binary} was killed by signal {-status}")
-    ran = subprocess.run([binary, "--version"], capture_output=True, text=True, check=False)  # noqa: S603
-    version = ran.stdout.strip() or f"a program that exits with {status}"
+    ran = subprocess.run([binary, "--version"], input=b"", capture_output=True, check=False)  # noqa: S603
+    version = ran.stdout.decode(errors="replace").strip() or "another program"
     return ConfigurationError(f"{binary} is {version}, which does not fit this package", REINSTALL)

@@ -20,7 +20,7 @@ from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
 
 from . import sidecar
 from .binary import find_binary
-from .errors import BrokenConnectionError, ConfigurationError, GreyError
+from .errors import BrokenConnectionError, ConfigurationError, GreyError, UnreachableError
 from .operations import Operations
 from .programs import Program
 from .shipping.snapshots import environment_of
@@ -210,11 +210,14 @@ class Client(Operations):
             return self._upload(io.BytesIO(content))
         if not isinstance(content, (str, PathLike)):
             return self._upload(content)
+        # A path such as `/dev/stdin` means another file to the sidecar.
+        path = os.path.realpath(content)
         with Path(content).open("rb") as file:
-            if os.fstat(file.fileno()).st_size <= MAX_FALSE_SIZE_BYTES:
+            is_small = os.fstat(file.fileno()).st_size <= MAX_FALSE_SIZE_BYTES
+            # JSON cannot hold a name that is not UTF-8, and an open file may have no name any more.
+            if is_small or not path.isprintable() or not Path(path).is_file():
                 return self._upload(file)
-        request = {"call": "upload", "path": str(Path(content).absolute())}
-        return cast("BlobCreated", self._transport.call(request).answer)
+        return cast("BlobCreated", self._transport.call({"call": "upload", "path": path}).answer)
 
     def _upload(self, file: IO[bytes]) -> BlobCreated:
         if not file.seekable():
@@ -264,9 +267,11 @@ class Client(Operations):
     def _polls(self, path: str, timeout: float | None, what: str) -> Iterator[object]:
         """The responses of consecutive long polls, which outlast an outage."""
         for wait, deadline in waits(timeout, what):
+            # Only an answer tells a later outage from a wrong address, so the first request does not wait.
+            query = waiting(wait if self._transport.was_reached else 0)
             # `waits` raises the error.
             with contextlib.suppress(DeadlineError):
-                yield self._transport.json("GET", path, query=waiting(wait), deadline=deadline, patient=True)
+                yield self._transport.json("GET", path, query=query, deadline=deadline, patient=True)
 
     def jobs(
         self,
@@ -370,8 +375,33 @@ class Client(Operations):
         yield from self._follow(task, stream, 0, until_end_of_task=True)
 
     def _follow(self, task: str, stream: Stream, offset: int, *, until_end_of_task: bool) -> Iterator[bytes]:
-        request = {"task": task, "stream": stream, "offset": offset, "until_end_of_task": until_end_of_task}
-        return self._transport.call({"call": "follow", **request}, whole=False).pieces()
+        request = {"call": "follow", "task": task, "stream": stream, "until_end_of_task": until_end_of_task}
+
+        def opened(attempt: int | None, offset: int) -> Response:
+            while True:
+                try:
+                    return self._transport.call({**request, "attempt": attempt, "offset": offset}, whole=False)
+                except UnreachableError as error:
+                    if not self._transport.is_outage(error):
+                        raise
+                time.sleep(RECONNECT_WAIT)
+
+        def pieces(response: Response, offset: int) -> Iterator[bytes]:
+            attempt = None
+            while True:
+                try:
+                    for piece in response.pieces():
+                        while response.notices:
+                            # The first attempt begins at the caller's offset.
+                            attempt, offset = response.notices.pop(0)["attempt"], 0 if attempt else offset
+                        offset += len(piece)
+                        yield piece
+                except sidecar.SidecarLostError:
+                    response = opened(attempt, offset)
+                else:
+                    return
+
+        return pieces(opened(None, offset), offset)
 
     def output(self, task: str, file: int | str, *, attempt: int | None = None) -> bytes:
         """An output file of a task, by its number or path."""

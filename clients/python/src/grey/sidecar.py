@@ -20,7 +20,7 @@ from typing import IO, TYPE_CHECKING, Any, cast
 
 from . import binary, cancellation
 from .errors import BrokenConnectionError
-from .frames import ANSWER, DATA, END, FAILURE, HEAD, error_of, frame, read_frame, request_frame
+from .frames import ANSWER, DATA, END, FAILURE, HEAD, NOTICE, error_of, frame, read_frame, request_frame
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -43,8 +43,7 @@ class SidecarLostError(BrokenConnectionError):
 class Connection:
     """A connection for one request at a time."""
 
-    def __init__(self, sidecar: Sidecar, sock: socket.socket) -> None:
-        self.sidecar = sidecar
+    def __init__(self, sock: socket.socket) -> None:
         self.socket = sock
         self.file = cast("IO[bytes]", sock.makefile("rb"))
 
@@ -66,21 +65,29 @@ class Sidecar:
         self._events: int | None = None
         self._poll: Any = None
         self._checking = threading.Lock()
+        self._connecting = threading.RLock()
+        self._has_left = False
         self._generation: object = None
         if IS_ON_LOOPBACK:
             self.process = binary.start("serve-on-loopback", directory, stdin=subprocess.PIPE)
         else:
             self._control, other_end = socket.socketpair()
-            with other_end:
+            with other_end, contextlib.ExitStack() as unless_started:
+                unless_started.enter_context(self._control)
                 self.process = binary.start("serve", directory, stdin=other_end)
+                unless_started.pop_all()
         try:
             self._greet()
         except BaseException:
+            # At an orderly exit it would remove the directory, which the next sidecar needs.
+            self.process.kill()
             self.leave()
+            self.process.wait()
             raise
 
     def _greet(self) -> None:
         with cast("IO[bytes]", self.process.stdout) as output:
+            binary.check_fit(self.process)
             try:
                 kind, content = read_frame(output)
             except EOFError:
@@ -99,20 +106,31 @@ class Sidecar:
         """An idle connection, or a new one."""
         with contextlib.suppress(IndexError):
             return self.idle.pop()
-        if self._control:
-            own, other_end = socket.socketpair()
-            with other_end:
-                socket.send_fds(self._control, [b"c"], [other_end.fileno()])
-        else:
-            own = socket.create_connection(("127.0.0.1", self._address["port"]))
-            own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            own.sendall(self._address["key"].encode())
-        return Connection(self, own)
+        with contextlib.ExitStack() as unless_connected, self._connecting:
+            if self._has_left:
+                raise ConnectionAbortedError
+            if self._control:
+                own, other_end = socket.socketpair()
+                unless_connected.enter_context(own)
+                with other_end:
+                    socket.send_fds(self._control, [b"c"], [other_end.fileno()])
+            else:
+                own = unless_connected.enter_context(socket.create_connection(("127.0.0.1", self._address["port"])))
+                own.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                own.sendall(self._address["key"].encode())
+            unless_connected.pop_all()
+        return Connection(own)
+
+    def await_exit(self) -> None:
+        """Give the process a moment to end."""
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.process.wait(binary.EXIT_SECONDS)
 
     def is_quiet_since(self, generation: object) -> bool:
         """Whether Linux has reported no change of files since the check that has returned this generation."""
         with self._checking:
-            return generation == self._generation and self._poll is not None and not self._poll(0)
+            poll = self._poll
+            return generation == self._generation and poll is not None and not poll(0)
 
     def check(self, snapshot: str) -> tuple[bool, float, object]:
         """Whether the files of a snapshot are unchanged, for how many seconds only events can end that, and when."""
@@ -126,15 +144,25 @@ class Sidecar:
     def leave(self) -> None:
         """Close this program's ends. The process exits once no child of `fork` has them either."""
         self._poll = None
-        for end in (*(one.file for one in self.idle), *(one.socket for one in self.idle), self._control):
-            if end:
+        with contextlib.suppress(IndexError):
+            while connection := self.idle.pop():
+                connection.file.close()
+                connection.socket.close()
+        with self._connecting:
+            self._has_left = True
+            if end := self._control or self.process.stdin:
                 end.close()
-        self.idle.clear()
-        if self.process.stdin:
-            self.process.stdin.close()
         events, self._events = self._events, None
         if events is not None:
             os.close(events)
+
+    def leave_to_parent(self) -> None:
+        """Close the ends that a child of `fork` has inherited."""
+        # The thread that may hold the lock does not exist here.
+        self._connecting = threading.RLock()
+        self.leave()
+        # It is no child of this process, so nobody has to wait for it.
+        self.process.returncode = 0
 
 
 class Response:
@@ -146,15 +174,24 @@ class Response:
         self.notices: list[dict[str, Any]] = []
         self.content = b""
         self.connection: Connection | None = None
+        self._sidecar = sidecar
+        self._has_body_failed = False
         cancellation.check()
         with self._guarded():
             self.connection = sidecar.connect()
             cancellation.watch(sock := self.connection.socket)
             sock.settimeout(timeout)
-            self._send(sock, request, body)
+            self._send(sock, request, self._pieces_of(body))
             while (found := self._next())[0] != ANSWER:
                 self.notices.append(json.loads(found[1]))
             self.answer = json.loads(found[1])
+
+    def _pieces_of(self, body: Iterable[bytes]) -> Iterator[bytes]:
+        try:
+            yield from body
+        except Exception:
+            self._has_body_failed = True
+            raise
 
     @staticmethod
     def _send(sock: socket.socket, request: dict[str, Any], body: Iterable[bytes]) -> None:
@@ -180,7 +217,12 @@ class Response:
             yield
         except (EOFError, ConnectionError) as error:
             self.close()
+            # A file of the program can raise these errors, too.
+            if self._has_body_failed:
+                raise
             cancellation.check()
+            # A retry would otherwise find the same process.
+            self._sidecar.await_exit()
             raise SidecarLostError from error
         except BaseException:
             self.close()
@@ -193,13 +235,16 @@ class Response:
         return kind, content
 
     def pieces(self) -> Iterator[bytes]:
-        """The data, as it arrives."""
+        """The data, as it arrives. Notices among it are added to `notices`."""
         with self._guarded():
             while (found := self._next())[0] != END:
-                yield found[1]
+                if found[0] == NOTICE:
+                    self.notices.append(json.loads(found[1]))
+                else:
+                    yield found[1]
         cancellation.watch(None)
-        if self.connection and len(self.connection.sidecar.idle) < MAX_IDLE:
-            self.connection.sidecar.idle.append(self.connection)
+        if self.connection and len(self._sidecar.idle) < MAX_IDLE:
+            self._sidecar.idle.append(self.connection)
             self.connection = None
         self.close()
 
@@ -230,30 +275,28 @@ class Current:
             if self.sidecar and self.sidecar.process.poll() is not None:
                 self.sidecar.leave()
                 self.sidecar = None
-            self.sidecar = self.sidecar or Sidecar(self.new_path(""))
+            self.directory = self.directory or tempfile.mkdtemp(prefix="grey-python-")
+            self.sidecar = self.sidecar or Sidecar(self.directory)
             return self.sidecar
 
     def new_path(self, kind: str) -> str:
         """The path for a temporary file; without a kind, their directory. It goes when the program ends."""
-        with self.lock:
-            self.directory = self.directory or tempfile.mkdtemp(prefix="grey-python-")
-            return f"{self.directory}{os.sep}{kind}-{next(self.numbers)}" if kind else self.directory
+        # Only a sidecar can remove the files of a program that is killed.
+        self.running()
+        return f"{self.directory}{os.sep}{kind}-{next(self.numbers)}" if kind else str(self.directory)
 
     def end(self) -> None:
         """Let the sidecar exit, at the end of the program."""
-        if self.sidecar:
-            self.sidecar.leave()
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                self.sidecar.process.wait(1)
+        if sidecar := self.sidecar:
+            sidecar.leave()
+            sidecar.await_exit()
         if self.directory:
             shutil.rmtree(self.directory, ignore_errors=True)
 
     def after_fork(self) -> None:
         """Leave the sidecar to the parent. A child gets its own."""
         if self.sidecar:
-            self.sidecar.leave()
-            # It is no child of this process, so nobody has to wait for it.
-            self.sidecar.process.returncode = 0
+            self.sidecar.leave_to_parent()
         self.lock, self.sidecar, self.directory = threading.RLock(), None, None
 
 

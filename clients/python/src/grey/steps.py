@@ -34,11 +34,14 @@ def run_step(
             requests.write(request_frame(request))
             requests.flush()
         try:
+            binary.check_fit(process)
             return answer_from(responses, on_warning)
         except EOFError:
+            raise binary.misfit(process) from None
+        finally:
+            # A request that the process has not read is still in the buffer.
             with contextlib.suppress(BrokenPipeError):
                 requests.close()
-            raise binary.misfit(process) from None
 
 
 def answer_from(responses: IO[bytes], on_warning: Callable[[str], None]) -> Any:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import os
 import time
 from contextvars import ContextVar
@@ -11,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 from . import sidecar
-from .errors import BrokenConnectionError, GreyError, RefusedError, UnreachableError
+from .errors import BrokenConnectionError, ConfigurationError, GreyError, RefusedError, UnreachableError
 from .sidecar import Response, SidecarLostError
 from .steps import run_step
 
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
 
 # The time for an answer after the deadline of its caller.
 LATE_ANSWER_SECONDS = 1.0
+# A socket refuses a timeout that is infinite, or nearly so.
+MAX_TIMEOUT_SECONDS = 7 * 24 * 3600.0
 _waits_for_quota = ContextVar("grey_waits_for_quota", default=True)
 
 
@@ -55,7 +58,7 @@ class Transport:
         chosen = run_step({"call": "choose", **given})
         self._cluster: str = chosen["cluster"]
         self._is_local: bool = chosen["is_local"]
-        self._was_reached = False
+        self.was_reached = False
         self.address: str = chosen["address"]
         self.tenant: str | None = chosen["tenant"]
 
@@ -69,7 +72,7 @@ class Transport:
 
         The tasks of a local cluster end with it.
         """
-        if not self._was_reached or self.address.startswith("unix:"):
+        if not self.was_reached or self.address.startswith("unix:"):
             return False
         if isinstance(error, RefusedError):
             return error.code == "unavailable"
@@ -88,12 +91,15 @@ class Transport:
         tries = 0
         while True:
             tries += 1
-            timeout = None if deadline is None else max(deadline - time.monotonic(), 0) + LATE_ANSWER_SECONDS
+            left = math.inf if deadline is None else max(deadline - time.monotonic(), 0)
+            timeout = left + LATE_ANSWER_SECONDS if left < MAX_TIMEOUT_SECONDS else None
             try:
                 response = Response(sidecar.current.running(), {**request, "route": self.route}, body(), timeout)
-                self._was_reached = True
+                self.was_reached = True
                 return response.whole() if whole else response
             except TimeoutError:
+                if timeout is None:
+                    raise
                 raise DeadlineError from None
             except SidecarLostError:
                 if not repeatable or tries >= sidecar.MAX_TRIES:
@@ -101,7 +107,15 @@ class Transport:
             except UnreachableError:
                 if not self._is_local or tries >= sidecar.MAX_TRIES:
                     raise
-                run_step({"call": "start", "cluster": self._cluster})
+                self._start_local_cluster()
+
+    def _start_local_cluster(self) -> None:
+        try:
+            run_step({"call": "start", "cluster": self._cluster})
+        except (ConfigurationError, RefusedError):
+            raise
+        except GreyError as error:
+            raise UnreachableError(error.message, error.hint) from None
 
     def request(
         self,
@@ -130,7 +144,7 @@ class Transport:
             "is_repeatable": repeatable,
             "waits_for_quota": _waits_for_quota.get(),
         }
-        is_patient = patient and self._was_reached
+        is_patient = patient and self.was_reached
         request = {"call": "request", "head": head, "is_streamed": not whole, "is_patient": is_patient}
         return self.call(request, lambda: [body], repeatable=repeatable, whole=whole, deadline=deadline)
 
