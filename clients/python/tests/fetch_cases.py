@@ -15,7 +15,7 @@ TEXTS = "123"
 # Only the command line carries the privacy of a file to its task and back, so no mode is private.
 MODES = ["640", "644", "654", "664", "750", "744", "755"]
 MARKS = ["pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"]
-# The command line leaves a directory of results out of the project, and Python does so only if a rule ignores it.
+# The command line leaves a directory of results out of the project. A call learns of it later, so a rule ignores it.
 RESULTS = "out"
 # The paths that change for a name. They are few, so that the user and several tasks meet at the same one.
 SHAPES = [["{}"], ["{}/x"], ["{}", "{}/x"], ["{}", RESULTS + "/{}"], ["{}", "{}", "{}/x", "{}/x/y", "{}/.git"]]
@@ -34,6 +34,19 @@ class Run(NamedTuple):
     results: str
     outputs: list[str]
     inputs: list[str]
+    is_shared: bool = False
+    """Whether the call shares a process, which sends its files, instead of leaving them in a task of its own."""
+
+    def in_shared_process(self) -> Run:
+        """The same run, with files that the result of a task has just as a process sends them.
+
+        A process keeps each symlink and empty directory, and a task only if its result is stored as a directory.
+        """
+        if self.outputs == ["**"]:
+            lines = ["ln -sfn . here"]
+        else:
+            lines = ["find . -type l -delete", f"find n* {RESULTS} -type d -empty -exec touch {{}}/filled ';'"]
+        return self._replace(task=[*self.task, *lines], is_shared=True)
 
 
 def is_input(path: Path) -> bool:

@@ -6,9 +6,10 @@ import os
 import time
 from pathlib import Path
 
-from conftest import require
-
-from grey.files import stamps
+SECOND_NS = 10**9
+# The ticks of the clock of files, as `grey-files` assumes them. The coarse one is for times without a fraction.
+FINE_TICK_NS = 20_000_000
+COARSE_TICK_NS = 2 * SECOND_NS
 
 
 def write(top, files):
@@ -25,14 +26,8 @@ def write_in_disguise(path, text):
 
 def settle(top):
     """Wait until the tick of the last change below a directory is over, so that its stamps are reliable."""
-    descriptor = os.open(top, os.O_RDONLY)
-    kind = stamps.file_system_of(descriptor)
-    os.close(descriptor)
-    if kind != "local":
-        require("temporary-disk", "the test of stamps")
-    assert kind == "local", "give pytest a --basetemp on a local disk"
     times = [path.lstat().st_ctime_ns for path in (top, *top.rglob("*"))]
-    end = max(one + (stamps.FINE_TICK_NS if one % stamps.SECOND_NS else stamps.COARSE_TICK_NS) for one in times)
+    end = max(one + (FINE_TICK_NS if one % SECOND_NS else COARSE_TICK_NS) for one in times)
     while time.time_ns() <= end:
         time.sleep(0.005)
 

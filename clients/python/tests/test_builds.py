@@ -15,8 +15,6 @@ import joblib
 import pytest
 
 import grey
-from grey.builds import Build
-from grey.scheduling.environments import check_version
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -74,7 +72,9 @@ def test_failed_build_raises_the_error_of_the_tool_also_through_joblib():
         joblib.Parallel()([joblib.delayed(abs)(1)])
 
 
-def test_environment_with_another_minor_version_is_refused():
-    check_version(Build({}, "{}.{}.99".format(*sys.version_info), "uv.lock"))
-    with pytest.raises(grey.ConfigurationError, match=r"uv\.lock has Python 3\.1\.4; calls need the same minor"):
-        check_version(Build({}, "3.1.4", "uv.lock"))
+def test_calls_get_packages_for_their_own_python_whichever_the_project_prefers(client, publish):
+    publish(1)
+    Path(".python-version").write_text(f"3.{sys.version_info.minor - 1}\n")
+    with grey.Executor(client, options=grey.Options(environment="auto")) as executor:
+        found = executor.submit(lambda: (sys.version_info[:2], importlib.metadata.version("tiny"))).result(60)
+    assert found == (sys.version_info[:2], "1")

@@ -10,16 +10,17 @@ import shutil
 import subprocess
 import sys
 import sysconfig
-import types
 from pathlib import Path
 
 import pytest
 from conftest import run
 from helper_module import seen
+from local_files import write
 
 import grey
-from grey.scheduling import calls, tasks
-from grey.shipping import archives, bundle, environment
+from grey.scheduling import tasks
+from grey.shipping import bundle
+from grey.shipping.snapshots import VERSION, Series
 from grey.worker.complete_packages import CompletePackages
 
 PROGRAM = """
@@ -41,12 +42,6 @@ with grey.Executor(options=grey.Options(environment="local")) as executor:
 def isolates():
     """Whether this machine can show archives to tasks."""
     return "sandbox   full" in run("doctor").stdout
-
-
-def write(root, files):
-    for name, text in files.items():
-        (root / name).parent.mkdir(parents=True, exist_ok=True)
-        (root / name).write_text(text)
 
 
 @pytest.fixture
@@ -89,10 +84,8 @@ def use():
     return greeting.hello(), tool.NAME, greeting.__file__.startswith(os.environ["GREY_ENVIRONMENT"])
 
 client = grey.Client()
-# The executor sees a remote cluster whose workers have only the lowest level.
-workers = [{**one, "sandbox": "process"} for one in client.get_capacity()["workers"]]
-client.get_capacity = lambda tenant: {"fixed": False, "workers": workers}
-with grey.Executor(client, options=grey.Options(environment="local")) as executor:
+# Without a named interpreter, the calls of a local cluster would use the packages where they are.
+with grey.Executor(client, options=grey.Options(environment="local"), python="python") as executor:
     call = executor.submit(use)
 print(*call.result(), client.wait_task(call.task)["result"]["sandbox"] != "full")
 """
@@ -165,30 +158,40 @@ def test_installed_package_with_other_sources_is_not_preferred(monkeypatch, tmp_
         assert (finder.find_spec("versioned") is not None) == is_found
 
 
-def test_packages_that_setuptools_has_connected_are_found(monkeypatch, tmp_path):
-    write(tmp_path, {"source/linked/__init__.py": "", "joint/part.py": ""})
-    finder = types.ModuleType("finder")
-    finder.MAPPING = {"linked": str(tmp_path / "source/linked")}
-    finder.NAMESPACES = {"joint": [str(tmp_path / "joint")]}
-    monkeypatch.setitem(sys.modules, "__editable___linked_1_finder", finder)
-    found = environment.packages()
-    assert found["linked/__init__.py"] == tmp_path / "source/linked/__init__.py"
-    assert "joint/part.py" in found
+FINDER = """
+import importlib.util, sys
+
+MAPPING = {{"linked": "{top}/source/linked"}}
+
+class Finder:
+    @staticmethod
+    def find_spec(name, path=None, target=None):
+        if name in MAPPING:
+            return importlib.util.spec_from_file_location(name, f"{{MAPPING[name]}}/__init__.py")
+
+def install():
+    sys.meta_path.append(Finder)
+"""
+LINKED = """
+import grey
+
+with grey.Executor(options=grey.Options(environment="local", sandbox="full")) as executor:
+    print(executor.submit(lambda: (__import__("linked").NAME, __import__("tool").NAME)).result())
+"""
 
 
-def test_first_package_wins_and_those_without_init_are_joined(tmp_path):
-    found = {"a/__init__.py": tmp_path, "spread/one.py": tmp_path}
-    other = tmp_path / "other"
-    environment.merge(found, {"a/__init__.py": other, "a/new.py": other, "spread/two.py": other, "b.py": other})
-    assert sorted(found) == ["a/__init__.py", "b.py", "spread/one.py", "spread/two.py"]
-    assert found["a/__init__.py"] == tmp_path
-
-
-def test_project_directory_gives_only_what_can_be_imported(tmp_path):
-    names = ("tool/__init__.py", "tool/data.bin", "spread/part/__init__.py", "venv/pyvenv.cfg", "venv/lib/x.py", "m.py")
-    write(tmp_path, dict.fromkeys((*names, "data.bin"), ""))
-    found = dict(environment.importable(tmp_path))
-    assert sorted(found) == ["m.py", "spread/part/__init__.py", "tool/__init__.py", "tool/data.bin"]
+def test_local_environment_has_what_setuptools_has_connected_despite_a_loop_of_links(client, python, tmp_path):
+    if not isolates():
+        pytest.skip("this machine has no isolation level `full`")
+    client.cluster()
+    site = next((tmp_path / "venv").glob("lib/python*/site-packages"))
+    finder = "__editable___linked_1_finder"
+    write(site, {f"{finder}.py": FINDER.format(top=tmp_path), "linked.pth": f"import {finder}; {finder}.install()\n"})
+    write(tmp_path, {"source/linked/__init__.py": "NAME = 'linked'", "own/program.py": LINKED})
+    for package in (site / "greeting", tmp_path / "source/linked"):
+        (package / "own").symlink_to(".")
+    ran = subprocess.run([python, tmp_path / "own/program.py"], capture_output=True, text=True, check=False)
+    assert ran.stdout == "('linked', 'tool')\n", ran.stderr
 
 
 def test_calls_see_archives_and_secrets(client, tmp_path):
@@ -217,15 +220,6 @@ def test_calls_see_archives_and_secrets(client, tmp_path):
     assert found == (["1", "1", None], "open sesame")
 
 
-def test_files_of_an_environment_are_not_repeated_through_a_loop_of_links(tmp_path):
-    for name, other in (("a", "b"), ("b", "a")):
-        (tmp_path / name).mkdir()
-        (tmp_path / name / "file").touch()
-        (tmp_path / name / "own").symlink_to(".")
-        (tmp_path / name / "other").symlink_to(f"../{other}")
-    assert sorted(dict(archives.files_below(tmp_path))) == ["a/file", "a/other/file", "b/file", "b/other/file"]
-
-
 def test_large_values_travel_where_python_lacks_mmap(client, tmp_path):
     python = tmp_path / "python"
     (tmp_path / "mmap.py").write_text("raise ImportError")
@@ -252,13 +246,6 @@ def test_wrong_surroundings_are_refused_where_they_are_written(tmp_path):
             grey.function(**options)
 
 
-def test_conda_brings_its_time_zones_and_certificates(tmp_path):
-    write(tmp_path, dict.fromkeys(("share/zoneinfo/UTC", "share/man/python.1", "ssl/cert.pem", "include/a.h"), ""))
-    assert not environment.conda_data(tmp_path)
-    (tmp_path / "conda-meta").mkdir()
-    assert sorted(environment.conda_data(tmp_path)) == ["share/zoneinfo/UTC", "ssl/cert.pem"]
-
-
 def test_calls_find_the_commands_of_their_python(client, python):
     with grey.Executor(client, python=python) as executor:
         assert executor.submit(shutil.which, "python").result(60) == str(python)
@@ -270,7 +257,7 @@ def test_missing_python_gets_advice_that_fits_the_options(client, tmp_path):
     write(tmp_path, {"root/file": "", "text": "no archive"})
     for options, python, end in (
         ({"image": tmp_path / "root"}, "missing", "the Python of the image, which is now `missing`"),
-        ({"environment": "local"}, "/opt/missing", "such as /usr; leave out `python` to bring yours"),
+        ({"environment": "local"}, "/opt/missing", "the environment has no `/opt/missing`; leave out `python`"),
     ):
         with grey.Executor(client, options=grey.Options(**options), python=python) as executor:
             assert f"{end} (hint" in str(executor.submit(abs, 1).exception(60))
@@ -279,31 +266,9 @@ def test_missing_python_gets_advice_that_fits_the_options(client, tmp_path):
 
 
 def test_isolated_call_does_not_take_a_python_that_it_cannot_see(client, monkeypatch):
-    builder, options = tasks.TaskBuilder(client, None, bundle.Bundle()), grey.Options(network="none")
-    for program, expected in (("/tmp/venv/bin/python", tasks.VERSION), ("/usr/bin/python3", "/usr/bin/python3")):
+    builder = tasks.TaskBuilder(client, None, bundle.Bundle())
+    setup = Series(client.transport, [grey.Options(network="none")], builder.interpreter).take().setup
+    for program, expected in (("/tmp/venv/bin/python", f"python{VERSION}"), ("/usr/bin/python3", "/usr/bin/python3")):
         monkeypatch.setattr(sys, "executable", program)
-        assert builder.surroundings(options).python == expected
-    assert "calls see only system directories" in builder.advice(options, tasks.VERSION)
-
-
-def test_advice_names_a_python_that_lies_in_a_system_directory(client):
-    brought = calls.Surroundings(tasks.VERSION, {}, {}, {})
-    builder = tasks.TaskBuilder(client, None, bundle.Bundle(), _environment=brought)
-    assert "yours is not sent" in builder.advice(grey.Options(environment="local"), tasks.VERSION)
-
-
-def test_project_directory_may_have_directories_of_other_users(tmp_path):
-    (tmp_path / "model.py").touch()
-    (tmp_path / "database").mkdir(mode=0)
-    tmp_path.chmod(0o755)
-    program = """
-import os, pathlib
-from grey.shipping.environment import importable
-os.chdir(os.environ["PROJECT"])
-if os.getuid() == 0:
-    os.setuid(65534)
-print(*dict(importable(pathlib.Path())))
-"""
-    variables = os.environ | {"PROJECT": str(tmp_path)}
-    ran = subprocess.run([sys.executable, "-c", program], env=variables, capture_output=True, text=True, check=False)
-    assert ran.stdout == "model.py\n", ran.stderr
+        assert builder.python_of(setup) == expected
+    assert "calls see only system directories" in builder.advice(setup)

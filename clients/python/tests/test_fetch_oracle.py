@@ -26,7 +26,7 @@ CASES = int(os.environ.get("GREY_ORACLE_CASES", "200" if os.environ.get("GREY_TE
 GIVEN_SEED = os.environ.get("GREY_ORACLE_FIRST_SEED", "0")
 FIRST_SEED = random.getrandbits(48) if GIVEN_SEED == "random" else int(GIVEN_SEED)
 CONFLICT_STATUS = 125
-# The words by which both clients tell of an older file, and of an environment that stays.
+# The words by which both tell of an older file, and of an environment that stays.
 WARNINGS = ("the results replace", "stay as they are")
 # The clock of files lags, so a change counts as later than the submission only once that clock has passed this moment.
 AWAIT_FILE_CLOCK = 'touch -d "@$(date +%s.%N)" {0}.now; until touch {0}.file; [ {0}.file -nt {0}.now ]; do :; done'
@@ -56,9 +56,9 @@ def command_of(top: Path, step: Run) -> list[str]:
 
 def fetch_by_command_line(top: Path, step: Run) -> tuple[bool, str]:
     """Whether there was a conflict, and the messages."""
-    # A call with outputs always has a project, which may be empty.
+    # Patterns match in the working directory only if there is a project, which may be empty.
     flags = ["--project", step.project or "../empty", "--results", step.results, "--ignored", "leave"]
-    # Without the times of its inputs, a task returns a symlink to a file as a copy, as a call does.
+    # Without the times of its inputs, a task returns a symlink to a file as a copy, as the own task of a call does.
     flags += ["--reproducible"]
     flags += [f"--optional-out={pattern}" for pattern in step.outputs if step.outputs != ["**"]]
     flags += [f"--in={source}" for source in step.inputs]
@@ -69,19 +69,22 @@ def fetch_by_command_line(top: Path, step: Run) -> tuple[bool, str]:
     return has_conflict, ran.stderr
 
 
-def fetch_by_python(client: grey.Client, top: Path, step: Run) -> bool:
-    """Whether there was a conflict."""
+def fetch_by_python(client: grey.Client, top: Path, step: Run) -> tuple[bool, str]:
+    """Whether there was a conflict, and the warnings."""
     inputs = [top / source for source in step.inputs]
-    options = grey.Options(project=step.project and top / step.project, inputs=inputs, outputs=step.outputs)
-    with warnings.catch_warnings(), grey.Executor(client, options=options) as executor:
-        warnings.simplefilter("ignore")
-        call = executor.submit(subprocess.check_call, command_of(top, step))
-        call.result()
-    try:
-        call.save_files(top / step.results)
-    except grey.ConflictError:
-        return True
-    return False
+    project = top / (step.project or "../empty")
+    options = grey.Options(project=project, inputs=inputs, outputs=step.outputs, at_most_once=not step.is_shared)
+    has_conflict = False
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        with grey.Executor(client, options=options) as executor:
+            call = executor.submit(subprocess.check_call, command_of(top, step))
+            call.result()
+        try:
+            call.save_files(top / step.results)
+        except grey.ConflictError:
+            has_conflict = True
+    return has_conflict, "\n".join(str(one.message) for one in caught)
 
 
 def content_of(path: Path) -> tuple[str, str | bytes | None]:
@@ -97,11 +100,12 @@ def outcome(base: Path, messages: str, *, has_conflict: bool) -> dict[str, objec
 
 
 @pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + CASES))
-def test_both_clients_leave_the_same_files_and_warnings(client, tmp_path, caplog, seed):
+def test_calls_and_commands_leave_the_same_files_and_warnings(client, tmp_path, monkeypatch, seed):
+    monkeypatch.setenv("GREY_IGNORED", "leave")
     print(f"GREY_ORACLE_FIRST_SEED={seed} GREY_ORACLE_CASES=1")
     story, ours, theirs = Story(seed), tmp_path / "python/top", tmp_path / "command/top"
     ours.mkdir(parents=True)
-    # A call does not stand in for a shell, so the command must not either.
+    # As declared work, neither gets the ignored files that it has fetched before.
     (tmp_path / "grey-project.toml").write_text("version = 2\nlike_shell = false\n")
     edit(ours, beginning := story.beginning())
     print(*beginning, sep="\n")
@@ -110,13 +114,13 @@ def test_both_clients_leave_the_same_files_and_warnings(client, tmp_path, caplog
         before = story.edits(0.2 if number else 0)
         for top in (ours, theirs):
             edit(top, before)
-        print(step := story.run(ours, before))
+        step = story.run(ours, before)
+        print(step := step.in_shared_process() if (seed + number) % 2 else step)
         directories = [path for path in theirs.rglob("*") if path.is_dir()]
-        caplog.clear()
         with ThreadPoolExecutor() as threads:
             command = threads.submit(fetch_by_command_line, theirs, step)
-            has_conflict = fetch_by_python(client, ours, step)
-        found = outcome(ours.parent, caplog.text, has_conflict=has_conflict)
+            has_conflict, messages = fetch_by_python(client, ours, step)
+        found = outcome(ours.parent, messages, has_conflict=has_conflict)
         has_conflict, messages = command.result()
         has_removed = any(words in messages for words in ("/removed", "/outdated", "yours stays, because"))
         if has_removed or any(not path.exists() and (ours / path.relative_to(theirs)).is_dir() for path in directories):

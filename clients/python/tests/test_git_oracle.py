@@ -1,4 +1,4 @@
-"""Compares the files that the command line and Python send with Git's own answer, on generated trees.
+"""Compares the files that the binary sends for commands and calls with Git's own answer, on generated trees.
 
 GREY_ORACLE_CASES is the number of trees, and GREY_ORACLE_FIRST_SEED the seed of the first one, or `random`.
 """
@@ -19,8 +19,6 @@ from git_answer import ancestors, grey_verdicts, project_of, shown_by_git, top_o
 from git_trees import Tree, is_directory, paths_below, write
 
 import grey
-from grey.files.evidence import Evidence
-from grey.inputs.walk import Walk
 
 CASES = int(os.environ.get("GREY_ORACLE_CASES", "60"))
 CASES_PER_TEST = 20
@@ -64,7 +62,7 @@ class Case:
         return is_directory(self.tree.top + b"/" + path)
 
     def without_followed_links(self, paths):
-        """Git knows nothing of symlinks that bring a directory. For those, the clients only have to agree."""
+        """Git knows nothing of symlinks that bring a directory."""
         inside = self.project + b"/"
         links = {
             path
@@ -75,58 +73,64 @@ class Case:
         # An ignored directory arrives only with something in it.
         return paths if self.keeps_links else kept - {above for link in links for above in ancestors(link)}
 
-
-def text(path):
-    return None if path is None else path.decode(errors="replace")
-
-
-def walked_by_python(project, variables, *, is_project=True):
-    keeps_links = variables.get("GREY_KEEP_LINKS") == "1"
-    with mock.patch.dict(os.environ, variables, clear=True):
-        return Walk(Evidence(), project, is_project=is_project, keeps_links=keeps_links).entries
-
-
-def rows_of(entries):
-    """The entries as the command line lists them."""
-    return {
-        (
-            text(path),
-            "file" if status else "symlink" if target else "directory",
-            status and status.st_size,
-            text(target),
-        )
-        for _, path, status, target in entries
-    }
+    def shown(self):
+        """The paths of the project by Git's answer."""
+        return project_of(self.project, self.variables, self.tree.base)
 
 
 def listed_by_command_line(project, variables, option="--project"):
+    """The rows of a dry run, by their paths."""
     # An input directory is sent whole.
     ignored = "send" if option == "--in" else "leave"
     ran = run_like_a_call(option, project, "--dry-run", "-o", "jsonl", "--", "true", ignored=ignored, env=variables)
     assert ran.returncode == 0, ran.stderr
     rows = [row for row in map(json.loads, ran.stdout.split("\n")[:-1]) if "left_out" not in row]
-    return {(row["path"], row["kind"], row.get("size_bytes"), row.get("target")) for row in rows}
+    # A listing replaces the only byte of the generated names that is no UTF-8.
+    return {row["path"].encode().replace("\ufffd".encode(), b"\xff"): row for row in rows}
 
 
-def assert_same_but_for_secrets(listed, rows):
-    """Only the command line keeps back a file that may hold secrets, by its user's decision."""
-    assert listed == {row for row in rows if row in listed or (Path(row[0]).name, row[1]) != (".env", "file")}
+def assert_rows_describe(top, rows):
+    """Each row has the kind and the size of its local path, and a symlink leads to the same place."""
+    for path, row in rows.items():
+        local = top + b"/" + path
+        if row["kind"] == "file":
+            assert (os.path.isfile(local), os.path.getsize(local)) == (True, row["size_bytes"]), row
+        elif row["kind"] == "directory":
+            assert os.path.isdir(local), row
+        else:
+            assert (row["kind"], os.path.islink(local)) == ("symlink", True), row
+            target = row["target"].encode().replace("\ufffd".encode(), b"\xff")
+            reached = os.path.realpath(os.path.join(os.path.dirname(local), target))
+            assert target == os.readlink(local) or reached == os.path.realpath(local), row
+
+
+def without_secrets(top, expected, found):
+    """A file that may hold secrets can stay back, by its user's decision."""
+    return expected - {
+        path for path in expected - found if os.path.basename(path) == b".env" and os.path.isfile(top + b"/" + path)
+    }
+
+
+def assert_is_project(case, found):
+    expected = without_secrets(case.project, case.shown(), found)
+    assert case.without_followed_links(found) == case.without_followed_links(expected)
 
 
 def compare(case):
-    entries = walked_by_python(case.project, case.variables)
-    expected = project_of(case.project, case.variables, case.tree.base)
-    assert case.without_followed_links({one.path for one in entries}) == case.without_followed_links(expected)
-    assert_same_but_for_secrets(listed_by_command_line(case.project, case.variables), rows_of(entries))
+    rows = listed_by_command_line(case.project, case.variables)
+    assert_is_project(case, set(rows))
+    assert_rows_describe(case.project, rows)
     if case.tree.chance(0.15):
-        rows = rows_of(walked_by_python(case.tree.top, case.variables, is_project=False))
-        listed = listed_by_command_line(case.tree.top, case.variables, "--in")
-        listed -= {("top", "directory", None, None)}
-        assert_same_but_for_secrets(listed, {(f"top/{path}", *rest) for path, *rest in rows})
+        top = case.tree.top
+        rows = listed_by_command_line(top, case.variables, "--in")
+        assert_rows_describe(case.tree.base, rows)
+        # No rule of Git counts for an input.
+        expected = {b"top/" + path for path in paths_below(top) if not os.path.islink(top + b"/" + path)}
+        assert without_secrets(case.tree.base, expected, set(rows)) <= set(rows)
 
 
 @pytest.mark.parametrize("first", range(FIRST_SEED, FIRST_SEED + CASES, CASES_PER_TEST))
-def test_both_clients_send_the_files_that_git_shows(tmp_path, first):
+def test_command_line_sends_the_files_that_git_shows(tmp_path, first):
     for seed in range(first, min(first + CASES_PER_TEST, FIRST_SEED + CASES)):
         print(f"GREY_ORACLE_FIRST_SEED={seed} GREY_ORACLE_CASES=1")
         base = os.fsencode(tmp_path.resolve() / str(seed))
@@ -134,7 +138,7 @@ def test_both_clients_send_the_files_that_git_shows(tmp_path, first):
         shutil.rmtree(base)
 
 
-def test_tasks_of_both_clients_get_one_digest_and_see_those_files(client, tmp_path):
+def test_tasks_of_commands_and_calls_get_one_digest_and_see_those_files(client, tmp_path):
     def seen():
         return {os.fsencode(Path(top, name)) for top, folders, files in os.walk(".") for name in folders + files}
 
@@ -143,20 +147,22 @@ def test_tasks_of_both_clients_get_one_digest_and_see_those_files(client, tmp_pa
         return {one["path"]: one["digest"] for one in inputs if one["kind"] == "directory"}
 
     client.cluster()
+    # As for the command, so that the ignored directories are missing instead of empty.
+    (tmp_path / "grey-project.toml").write_text("version = 2\nlike_shell = false\n")
     for seed in range(FIRST_SEED, FIRST_SEED + 3 + CASES // 100):
         print(f"GREY_ORACLE_FIRST_SEED={seed}")
         case = Case(os.fsencode(tmp_path.resolve() / str(seed)), seed)
         project, top = os.fsdecode(case.project), os.fsdecode(case.tree.top)
-        expected = {one.path for one in walked_by_python(case.project, case.variables)}
         find = ["find", ".", "-mindepth", "1", "-path", "./top", "-prune", "-o", "-printf", "%P\\0"]
         ran = run_like_a_call("--project", project, "--in", top, "--", *find, env=case.variables, errors="replace")
         assert ran.returncode == 0, ran.stderr
         task = next(client.jobs())["first_task"]
-        assert set(client.logs(task).split(b"\0")[:-1]) == expected
+        expected = set(client.logs(task).split(b"\0")[:-1])
+        assert_is_project(case, expected)
         with (
-            mock.patch.dict(os.environ, case.variables, clear=True),
+            mock.patch.dict(os.environ, case.variables | {"GREY_IGNORED": "leave"}, clear=True),
             warnings.catch_warnings(),
-            grey.Executor(client, options=grey.Options(project=project, inputs=[top], retries=1)) as executor,
+            grey.Executor(client, options=grey.Options(project=project, inputs=[top], at_most_once=True)) as executor,
         ):
             warnings.simplefilter("ignore")
             call = executor.submit(seen)

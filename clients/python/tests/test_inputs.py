@@ -2,52 +2,53 @@
 
 from __future__ import annotations
 
+import contextlib
+import ctypes
 import mmap
 import os
 import subprocess
 import sys
 import time
 import warnings
-from pathlib import Path
 
 import pytest
 from local_files import REPOSITORY, read, settle, write, write_in_disguise
 
 import grey
-from grey.files.evidence import Evidence
-from grey.inputs import watch
-from grey.inputs.snapshots import Snapshots, snapshot_of, sources_of
-from grey.shipping.blobs import Uploads
-from grey.shipping.reading import LARGE_FILE_BYTES, Reading
+from grey.shipping.snapshots import MAX_CHANGES_IN_A_ROW, Series
 
+# From this size on, the binary remembers the digest of a single file.
+LARGE_FILE_BYTES = 512 << 10
+IN_ACCESS = 1
 # Options that send the file `top/c`, and its path in the call.
 WAYS = {
     "file": (lambda top: {"inputs": [top / "c"]}, "c"),
     "directory": (lambda top: {"inputs": {"in": top}}, "in/c"),
     "project": (lambda top: {"project": top}, "c"),
-    "own task": (lambda top: {"project": top, "retries": 1}, "c"),
+    "own task": (lambda top: {"project": top, "at_most_once": True}, "c"),
 }
 KINDS = {way: WAYS[way][0] for way in ("file", "project")}
 KINDS |= {"tree": lambda top: {"trees": {"/opt/set": top}}, "image": lambda top: {"image": top / "c"}}
 
 
-def take(**options):
-    """A snapshot of a new program, without its upload."""
-    return Snapshots(lambda parts: [one.release() for one in parts.values()]).take(grey.Options(**options))
+def series_of(client, **options):
+    """The snapshots of a new executor."""
+    return Series(client.transport, [grey.Options(**options)], "named")
 
 
-@pytest.fixture
-def files_read(monkeypatch):
-    """The names of the files whose content is read."""
-    names, usual = [], Evidence.read
+def sent(client, **options):
+    """The members that name the files of a new executor."""
+    snapshot = series_of(client, **options).take()
+    return snapshot.files, snapshot.setup.members
 
-    def noting(evidence, path, reader):
-        local = Path(os.fsdecode(path))
-        names.extend([local.name] * local.is_file())
-        return usual(evidence, path, reader)
 
-    monkeypatch.setattr(Evidence, "read", noting)
-    return names
+@contextlib.contextmanager
+def reads_of(path):
+    """Yields a function that tells whether any process has read a file since the last question."""
+    libc = ctypes.CDLL(None)
+    with open(libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC), "rb", buffering=0) as events:
+        assert libc.inotify_add_watch(events.fileno(), os.fsencode(path), IN_ACCESS) >= 0
+        yield lambda: bool(events.read(1 << 16))
 
 
 def test_next_program_sends_an_input_that_keeps_its_size_and_time(client, tmp_path):
@@ -62,32 +63,41 @@ def test_next_program_sends_an_input_that_keeps_its_size_and_time(client, tmp_pa
 
 @pytest.mark.parametrize("size", [1, LARGE_FILE_BYTES])
 @pytest.mark.parametrize("kind", KINDS)
-def test_remembered_digest_serves_only_an_unchanged_file_and_not_with_rehash(tmp_path, files_read, kind, size):
+def test_remembered_digest_serves_only_an_unchanged_file(client, tmp_path, kind, size):
     write_in_disguise(tmp_path / "c", "1" * size)
     settle(tmp_path)
     options = KINDS[kind](tmp_path)
-    first = take(**options).members
-    files_read.clear()
-    assert take(**options).members == first
-    # A small file that is named stays in memory.
-    assert ("c" in files_read) == (size == 1 and kind in ("file", "image"))
-    files_read.clear()
-    assert take(**options, rehash=True).members == first
-    assert "c" in files_read
+    first = sent(client, **options)
+    assert sent(client, **options) == sent(client, **options, rehash=True) == first
     write_in_disguise(tmp_path / "c", "2" * size)
-    assert take(**options).members != first
+    assert sent(client, **options) != first
 
 
-def test_rehash_variable_reads_the_files_at_each_submission(tmp_path, files_read, monkeypatch):
+# The binary looks at the first bytes of an input and of a small file in any case, which an event does not tell apart.
+@pytest.mark.parametrize("kind", ["project", "tree", "image"])
+def test_next_executor_reads_a_large_unchanged_file_only_with_rehash(client, tmp_path, kind):
+    write(tmp_path, {"c": "1" * LARGE_FILE_BYTES})
+    settle(tmp_path)
+    options = KINDS[kind](tmp_path)
+    sent(client, **options)
+    with reads_of(tmp_path / "c") as was_read:
+        sent(client, **options)
+        assert not was_read()
+        sent(client, **options, rehash=True)
+        assert was_read()
+
+
+@pytest.mark.parametrize(("value", "rehashes"), [("off", False), ("1", True)])
+def test_rehash_variable_reads_the_files_at_each_submission(client, tmp_path, monkeypatch, value, rehashes):
     write(tmp_path, {"c": "1"})
     settle(tmp_path)
-    snapshots, options = Snapshots(lambda _: None), grey.Options(project=tmp_path)
-    for value, reads in (("off", 0), ("1", 2)):
-        monkeypatch.setenv("GREY_REHASH", value)
-        first = snapshots.take(options)
-        files_read.clear()
-        assert snapshots.take(options) is snapshots.take(options) is first
-        assert files_read.count("c") == reads
+    monkeypatch.setenv("GREY_REHASH", value)
+    series = series_of(client, project=tmp_path)
+    first = series.take()
+    with reads_of(tmp_path / "c") as was_read:
+        for _ in range(2):
+            assert series.take() is first
+            assert was_read() == rehashes
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -123,15 +133,15 @@ def test_each_call_gets_the_content_of_its_submission(client, tmp_path, way):
         finally:
             gate.touch()
         assert [*(call.result(60) for call in calls), *listed] == list("1234566")
-        assert len({call.task for call in calls}) == len(calls)
 
 
-def test_calls_with_equal_content_share_a_process(client, tmp_path):
+@pytest.mark.parametrize("text", ["1", "changed"])
+def test_calls_share_a_process_after_a_file_was_written(client, tmp_path, text):
     write(tmp_path, {"c": "1"})
     with grey.Executor(client, options=grey.Options(project=tmp_path)) as executor:
         first = executor.submit(os.getpid).result(60)
-        write(tmp_path, {"c": "1"})
-        assert executor.submit(os.getpid).result(60) == first
+        write(tmp_path, {"c": text})
+        assert executor.submit(lambda: (os.getpid(), read("c"))).result(60) == (first, text)
 
 
 def test_input_that_is_written_through_a_memory_map_arrives_each_time(client, tmp_path):
@@ -146,33 +156,11 @@ def test_input_that_is_written_through_a_memory_map_arrives_each_time(client, tm
         assert [call.result(60) for call in calls] == list("ABC")
 
 
-@pytest.mark.parametrize("size", [40, LARGE_FILE_BYTES])
-def test_file_that_changes_before_its_upload_arrives_as_it_was_or_is_named(client, tmp_path, size):
-    def upload_after(change):
-        (path := tmp_path / "log").write_bytes(content := os.urandom(size))
-        snapshot = snapshot_of(sources_of(grey.Options(project=tmp_path)), Reading(rehashes=False))
-        path.write_bytes(change(content))
-        Uploads(client).ensure(snapshot.parts)
-        return client.missing_blobs(one.digest for one in snapshot.parts)
-
-    assert upload_after(lambda content: content + b"more") == []
-    for change in (lambda content: content[:-1], lambda content: content[::-1]):
-        with pytest.raises(grey.ConfigurationError, match="log changed while it was sent"):
-            upload_after(change)
-
-
-def test_file_that_changes_while_it_is_packed_is_named(tmp_path, monkeypatch):
-    write(tmp_path, {"log": "12"})
-    monkeypatch.setattr("grey.shipping.archives.HashingFile.write", lambda *_: write(tmp_path, {"log": "345"}))
-    with pytest.raises(grey.ConfigurationError, match="log changed while it was sent"):
-        take(trees={"/opt/set": tmp_path})
-
-
 def test_input_that_is_gone_is_named_by_submit(client, tmp_path):
     write(tmp_path, {"c": ""})
     with grey.Executor(client, options=grey.Options(inputs=[tmp_path / "c"])) as executor:
         (tmp_path / "c").unlink()
-        with pytest.raises(grey.ConfigurationError, match=f"cannot read {tmp_path}/c"):
+        with pytest.raises(grey.ConfigurationError, match=f"{tmp_path}/c"):
             executor.submit(abs, 1)
 
 
@@ -214,41 +202,39 @@ CHANGES = {
 
 
 @pytest.mark.parametrize("change", CHANGES)
-def test_many_submissions_compare_few_stamps_and_see_each_change(tmp_path, monkeypatch, change):
+def test_each_change_after_many_submissions_is_seen_and_an_ignored_file_is_none(client, tmp_path, monkeypatch, change):
+    monkeypatch.setenv("GREY_IGNORED", "leave")
     top = tmp_path / "top"
     write(tmp_path, {**REPOSITORY, "hard": "1", "soft": "1", "top/.gitignore": "build/\nlog", "top/build/a": ""})
     write(top, {"log": ""} | {f"sub/f{number}": "1" for number in range(100)})
     (top / "hard").hardlink_to(tmp_path / "hard")
     (top / "soft").symlink_to("../soft")
     settle(tmp_path)
-    monkeypatch.setattr(watch, "FULL_CHECK_SECONDS", 10**6)
-    snapshots, options, compared = Snapshots(lambda _: None), grey.Options(project=top), []
-    [first] = {snapshots.take(options) for _ in range(watch.MIN_COMPARED_STAMPS // 100 + 2)}
+    series = series_of(client, project=top)
+    [first] = {series.take() for _ in range(200)}
     write(top, {"log": "an ignored file is no change"})
-    with monkeypatch.context() as patch:
-        patch.setattr(
-            "grey.files.evidence.stamp_of", lambda one: compared.append(one) or grey.files.stamps.stamp_of(one)
-        )
-        assert snapshots.take(options) is first
-    assert 0 < len(compared) < 20
+    assert series.take() is first
     CHANGES[change](top)
-    assert snapshots.take(options).members == take(project=top).members != first.members
+    assert series.take().files == series_of(client, project=top).take().files != first.files
 
 
-def test_log_that_changes_the_project_at_each_submission_is_named(tmp_path):
-    snapshots, options = Snapshots(lambda _: None), grey.Options(project=tmp_path)
+def test_project_that_changes_at_each_submission_gets_one_warning(client, tmp_path):
+    series = series_of(client, project=tmp_path)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
-        for number in range(50):
+        for number in range(MAX_CHANGES_IN_A_ROW + 5):
             write(tmp_path, {"run.log": str(number)})
-            snapshots.take(options)
-    assert [f"most recently in {tmp_path}/run.log" in str(one.message) for one in caught] == [True]
+            series.take()
+    assert ["if a log is the cause, name it in .greyignore" in str(one.message) for one in caught] == [True]
 
 
-def test_relative_project_follows_the_present_directory(tmp_path, monkeypatch):
+@pytest.mark.parametrize("project", [".", None])
+def test_relative_project_follows_the_present_directory(client, tmp_path, monkeypatch, project):
     write(tmp_path, {"a/c": "1", "b/c": "2"})
-    snapshots, options, found = Snapshots(lambda _: None), grey.Options(project=Path()), []
-    for name in "ab":
-        monkeypatch.chdir(tmp_path / name)
-        found.append(snapshots.take(options).members)
-    assert found == [take(project=tmp_path / name).members for name in "ab"]
+    write(tmp_path, {f"{name}/grey-project.toml": 'version = 2\n[defaults]\nproject = "."' for name in "ab"})
+    found = []
+    with grey.Executor(client, options=grey.Options(project=project)) as executor:
+        for name in "ab":
+            monkeypatch.chdir(tmp_path / name)
+            found.append(executor.submit(read, "c").result(60))
+    assert found == ["1", "2"]

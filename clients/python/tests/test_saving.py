@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import warnings
 from pathlib import Path
 
 import pytest
@@ -15,9 +16,21 @@ from conftest import run
 from local_files import settle, write
 
 import grey
-from grey.files.landing import Landing
-from grey.files.originals import Originals
-from grey.transport import Response
+from grey.futures.saving import save_files
+
+
+@pytest.fixture(autouse=True)
+def ignored_files_stay(monkeypatch):
+    """A local cluster would get ignored files, too."""
+    monkeypatch.setenv("GREY_IGNORED", "leave")
+
+
+@pytest.fixture
+def said(caplog):
+    """A function that returns the text of all warnings so far, also of those in the log."""
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        yield lambda: "\n".join([*(str(one.message) for one in caught), caplog.text])
 
 
 def texts(top):
@@ -35,16 +48,16 @@ def written(client, files, **options):
     return finished(client, lambda: write(Path(), files), **options)
 
 
-def test_earlier_result_that_the_call_did_not_get_is_kept_in_a_project(client, tmp_path, caplog):
+def test_earlier_result_that_the_call_did_not_get_is_kept_in_a_project(client, tmp_path, said):
     write(tmp_path, {".gitignore": "train.log"})
     for text in "12":
         written(client, {"train.log": text}, project=tmp_path).save_files(tmp_path)
     assert texts(tmp_path).items() >= {"train.log": "2", "grey-kept/1/replaced/train.log": "1"}.items()
-    assert "did not get the earlier version; if Git ignores it, `!PATH` in .greyignore sends it" in caplog.text
+    assert f"replace `train.log`; your earlier version is in {tmp_path}/grey-kept/1/replaced" in said()
 
 
 @pytest.mark.parametrize("way", ["not sent", "other name", "other directory", "hidden by an input"])
-def test_older_file_that_the_call_did_not_have_at_its_path_is_kept(client, tmp_path, caplog, way):
+def test_older_file_that_the_call_did_not_have_at_its_path_is_kept(client, tmp_path, said, way):
     write(top := tmp_path / "top", {"a": "mine", "b": "other"})
     options = {
         "other name": {"inputs": {"in": top / "a"}},
@@ -53,7 +66,7 @@ def test_older_file_that_the_call_did_not_have_at_its_path_is_kept(client, tmp_p
     }
     assert written(client, {"a": "call"}, **options.get(way, {})).save_files(top) == [top / "a"]
     assert texts(top) == {"a": "call", "b": "other", "grey-kept/1/replaced/a": "mine", "grey-kept/.gitignore": "*\n"}
-    assert f"replace {top}/a; your earlier version is in {top}/grey-kept/1/replaced" in caplog.text
+    assert f"replace `a`; your earlier version is in {top}/grey-kept/1/replaced" in said()
 
 
 @pytest.mark.parametrize(
@@ -66,12 +79,12 @@ def test_directory_of_the_project_is_kept_if_an_input_took_its_path(client, tmp_
     assert (top / "grey-kept/1/replaced/a/b").read_text() == "mine"
 
 
-def test_symlink_that_a_list_of_files_has_as_a_copy_stays_a_symlink(client, tmp_path):
+def test_symlink_that_a_call_has_written_again_stays_a_symlink(client, tmp_path):
     write(tmp_path, {"z": "sent"})
     (tmp_path / "a").symlink_to("z")
     call = finished(client, lambda: os.system("echo call > z; ln -sf ./z a"), project=tmp_path)
-    assert call.save_files(tmp_path) == [tmp_path / "z", tmp_path / "a"]
-    assert ((tmp_path / "a").readlink(), (tmp_path / "a").read_text()) == (Path("z"), "call\n")
+    assert call.save_files(tmp_path) == [tmp_path / "a", tmp_path / "z"]
+    assert ((tmp_path / "a").readlink(), (tmp_path / "a").read_text()) == (Path("./z"), "call\n")
 
 
 def test_second_change_of_an_input_does_not_replace_the_first(client, tmp_path):
@@ -108,48 +121,73 @@ def test_programs_and_commands_replace_the_results_of_each_other(client, tmp_pat
     assert texts(tmp_path) == {"out": "3"}
 
 
-def test_fetch_without_a_change_keeps_the_list_of_fetched_files_from_expiring(client, tmp_path, monkeypatch):
-    call = written(client, {"out": "1"})
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    call.save_files(tmp_path / "top")
+def save_in_program(top, cache, *contents):
+    """Run a program with its own cache directory, in which each content is the file `out` of a call."""
+    program = f"""
+import grey, os
+with grey.Executor(options=grey.Options(outputs=["out"])) as executor:
+    calls = [executor.submit(os.system, f"printf {{text}} > out") for text in {contents}]
+for call in calls:
+    call.save_files({str(top)!r})
+"""
+    subprocess.run([sys.executable, "-c", program], env=os.environ | {"XDG_CACHE_HOME": str(cache)}, check=True)
+
+
+def test_fetch_without_a_change_keeps_the_list_of_fetched_files_from_expiring(client, tmp_path):
+    client.cluster()
+    save_in_program(tmp_path / "top", tmp_path / "cache", "1")
     [history] = (path for path in (tmp_path / "cache/grey/fetched").iterdir() if path.name != "swept")
     os.utime(history, (0, 0))
-    call.save_files(tmp_path / "top")
+    save_in_program(tmp_path / "top", tmp_path / "cache", "1")
     assert history.stat().st_mtime > 0
 
 
-def test_program_without_a_cache_directory_replaces_its_own_results(client, tmp_path, monkeypatch):
-    calls = [written(client, {"out": text}) for text in "12"]
-    monkeypatch.setenv("XDG_CACHE_HOME", os.devnull)
-    for call in calls:
-        call.save_files(tmp_path)
+def test_program_without_a_cache_directory_replaces_its_own_results(client, tmp_path):
+    client.cluster()
+    save_in_program(tmp_path, os.devnull, "1", "2")
     assert texts(tmp_path) == {"out": "2"}
 
 
-def test_call_whose_files_exceed_the_limit_fails_and_keeps_the_others(client, tmp_path, caplog):
+def test_call_whose_files_exceed_the_limit_fails_and_keeps_the_others(client, tmp_path, said):
     call = finished(client, lambda: write(Path(), {"small": "1", "z": "x" * (2 << 20)}), output_limit=1 << 20)
     with pytest.raises(grey.CallError, match="`z` does not fit"):
         call.result()
     assert call.save_files(tmp_path) == [tmp_path / "small"]
-    assert "may be incomplete" in caplog.text
+    assert "may be incomplete" in said()
 
 
 @pytest.mark.parametrize("fail", [lambda: 1 / 0, lambda: os._exit(3)])
-def test_failed_call_saves_its_files_with_a_warning(client, tmp_path, caplog, fail):
+def test_failed_call_saves_its_files_with_a_warning(client, tmp_path, said, fail):
     call = finished(client, lambda: (write(Path(), {"checkpoint": "1"}), fail()))
     assert call.save_files(tmp_path) == [tmp_path / "checkpoint"]
-    assert f"may be incomplete: {type(call.exception()).__name__}" in caplog.text
+    assert f"may be incomplete: {type(call.exception()).__name__}" in said()
 
 
 @pytest.mark.parametrize(
-    ("task", "pattern", "said", "count"),
-    [("mkfifo a", "**", "left out: ", 2), ("rm sent", "**", "has removed", 2), ("touch a", "b", "`a`", 0)],
+    ("task", "pattern", "words"),
+    [
+        ("mkfifo a", "**", "left a, but a result cannot have a pipe"),
+        ("rm sent", "**", "removed sent only on its worker"),
+        ("touch a", "b", "wrote a, which `outputs` does not match"),
+    ],
 )
-def test_changes_that_a_result_lacks_are_named(client, tmp_path, caplog, *, task, pattern, said, count):
+def test_changes_that_a_result_lacks_are_named_once(client, tmp_path, said, *, task, pattern, words):
     write(tmp_path, {"sent": ""})
     with grey.Executor(client, options=grey.Options(project=tmp_path, outputs=[pattern])) as executor:
         list(executor.map(os.system, [task] * 2))
-    assert caplog.text.count(said) == count
+    assert said().count(words) == 1
+
+
+def test_call_without_files_creates_the_directory(client, tmp_path):
+    assert written(client, {}).save_files(tmp_path / "new") == []
+    assert (tmp_path / "new").is_dir()
+
+
+def test_files_come_back_by_themselves_only_without_outputs(client, tmp_path):
+    for name, outputs in (("all", {}), ("none", {"outputs": []}), ("named", {"outputs": ["named"]})):
+        with grey.Executor(client, options=grey.Options(project=tmp_path, **outputs)) as executor:
+            executor.submit(write, Path(), {name: "call"}).result(60)
+            assert texts(tmp_path) == {"all": "call"}
 
 
 def test_names_that_are_not_utf8_stay_apart(client, tmp_path):
@@ -165,7 +203,7 @@ def test_edit_after_the_submission_stays_beside_the_version_of_the_call(client, 
     results = dict.fromkeys(("edited", "same", "old", "created", "sub/new"), "call")
     call = written(client, results, project=tmp_path)
     write(tmp_path, {"edited": "mine", "created": "mine"})
-    with pytest.raises(grey.ConflictError, match=r"created, .*edited changed here") as caught:
+    with pytest.raises(grey.ConflictError, match="`created`, `edited` changed both here and in the task") as caught:
         call.save_files(tmp_path)
     kept = {name: tmp_path / "grey-kept/1/from-task" / name for name in ("created", "edited")}
     assert caught.value.conflicts == {tmp_path / name: path for name, path in kept.items()}
@@ -199,25 +237,16 @@ def test_nothing_is_written_through_a_symlink(client, tmp_path):
 
 
 @pytest.mark.parametrize("target", ["../../far", "/far", "here/../.."])
-def test_landing_creates_no_symlink_that_leads_out_of_the_results(tmp_path, target):
-    with Landing(tmp_path, Originals({}, 0)) as landing:
-        landing.link("a/near", "../b")
-        with pytest.raises(grey.GreyError, match="`a/far` leads out of the results"):
-            landing.link("a/far", target)
+def test_symlink_that_leads_out_of_the_results_is_named_and_not_created(client, tmp_path, said, target):
+    finished(client, lambda: os.system(f"mkdir a; ln -s ../b a/near; ln -s {target} a/far")).save_files(tmp_path)
     assert [path.name for path in (tmp_path / "a").iterdir()] == ["near"]
+    assert "`a/far` leads out of the results" in said()
 
 
-@pytest.mark.parametrize("ending", [KeyboardInterrupt, None])
-def test_interrupted_or_short_download_leaves_no_part_of_a_file(client, tmp_path, monkeypatch, ending):
-    def half(response):
-        yield response.read()[:2]
-        if ending:
-            raise ending
-
-    call = written(client, {"out": "whole"})
-    monkeypatch.setattr(Response, "pieces", half)
-    with pytest.raises(ending or grey.GreyError):
-        call.save_files(tmp_path)
+def test_list_of_files_that_ends_early_leaves_no_part_of_a_file(client, tmp_path):
+    [left] = written(client, {"out": "whole"}).place.files
+    with pytest.raises(grey.GreyError):
+        save_files(client.transport, left._replace(source=left.source[:-2]), tmp_path)
     assert texts(tmp_path) == {}
 
 

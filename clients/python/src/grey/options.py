@@ -155,6 +155,9 @@ class Options:
         for name in FLAGS:
             if getattr(self, name) not in (None, False, True):
                 raise ConfigurationError(f"`{name}` is {getattr(self, name)!r}; write True or False")
+        if self.environment == "local" and (self.extras or self.groups):
+            name = "extras" if self.extras else "groups"
+            raise ConfigurationError(f"`{name}` needs an environment from a lock file", 'write environment="auto"')
         if len(self.files) < len(self.inputs):
             raise ConfigurationError("2 of `inputs` have the same name", 'give each a path: {"a/x.csv": "a/x.csv"}')
         if self.project and not Path(self.project).is_dir():

@@ -17,6 +17,11 @@ if TYPE_CHECKING:
     from .packed import Packed
 
 MAX_FUNCTIONS = 1024
+# The bytes with which `pickle` and `marshal` begin a string, if its length takes 1 byte, and if it takes 4.
+SHORT_STRINGS = b"\x8czZ\xfa\xda"
+LONG_STRINGS = b"XutaA\xf5\xf4\xe1\xc1"
+# Their other instructions are letters, too, and form words of up to this length by chance.
+MAX_CHANCE_LETTERS = 2
 
 
 def sources() -> Iterator[bytes]:
@@ -29,6 +34,24 @@ def sources() -> Iterator[bytes]:
     for path in [*(path for _, path in project_modules()), *filter(None, [script])]:
         with contextlib.suppress(OSError):
             yield Path(path).read_bytes()
+
+
+def has_word(text: bytes, word: bytes) -> bool:
+    """Whether a text has a name as a whole word."""
+    return word in text and bool(re.search(rb"(?<!\w)%b(?!\w)" % re.escape(word), text))
+
+
+def is_in_pickle(pickled: bytes, word: bytes) -> bool:
+    """Whether a name is a string of a pickle, or a word of one. Nothing but its length marks the end of a string."""
+    if word not in pickled:
+        return False
+    length = len(word).to_bytes(4, "little")
+    heads = [bytes([kind]) + length[:1] for kind in SHORT_STRINGS] + [bytes([kind]) + length for kind in LONG_STRINGS]
+    if any(head + word in pickled for head in heads):
+        return True
+    if len(word) > MAX_CHANCE_LETTERS:
+        return has_word(pickled, word)
+    return bool(re.search(rb"\$\{?%b(?!\w)" % re.escape(word), pickled))
 
 
 class Mentions:
@@ -55,15 +78,15 @@ class Mentions:
         if len(self._functions) >= MAX_FUNCTIONS:
             self._functions.clear()
         self._functions.add(key)
-        texts = [part for part in (packed.parts if packed else ()) if isinstance(part, bytes)]
+        pickled = b" ".join(part for part in (packed.parts if packed else ()) if isinstance(part, bytes))
+        code, found = b"", set()
         if not is_declared and self._modules != len(sys.modules):
             self._modules = len(sys.modules)
-            texts += sources()
-        text, found = b" ".join(texts), set()
+            code = b" ".join(sources())
         # Functions with data have another pickle each time, and decoding all names would take longer than their search.
         for name in getattr(os.environ, "_data", os.environ):
             word = name if isinstance(name, bytes) else name.encode(errors="replace")
-            if word in text and re.search(rb"(?<!\w)%b(?!\w)" % re.escape(word), text):
+            if is_in_pickle(pickled, word) or has_word(code, word):
                 found.add(word.decode(errors="replace"))
         found -= self.names
         self.names |= found

@@ -174,6 +174,7 @@ class Series:
         self._warned: set[str] = set()
         self._changes_in_a_row = 0
         self._rehashes = False
+        self._is_reproducible = bool(given(layers, "reproducible"))
         # The state of the program, and of the sidecar's events, in which the latest snapshot is known to hold.
         self._directory: str | None = None
         self._variables: object = None
@@ -195,7 +196,7 @@ class Series:
                 variables, directory = getattr(os.environ, "_data", os.environ), present_directory()
                 if variables != self._variables or directory != self._directory:
                     self._variables, self._directory, self._mentions = None, directory, self._mentions.renewed()
-                if self._mentions.add(key, packed, is_declared=self.is_cached):
+                if self._mentions.add(key, packed, is_declared=self.is_cached or self._is_reproducible):
                     self._variables = None
                 if self._latest and self._variables is not None and self._holds(self._latest):
                     self._changes_in_a_row = 0
