@@ -3,7 +3,7 @@
 use std::cell::{RefCell, RefMut};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, Metadata, OpenOptions};
+use std::fs::{File, Metadata};
 use std::io::{Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
 use grey_request::image::ImageName;
 
-use crate::archives;
+use crate::archives::Listing;
 use crate::commit::{self, Checkout, CommitComparison, CommitError};
 use crate::comparison::{Comparison, compare};
 use crate::directories::{PackPlan, Part, Scanned, blob_of, scan};
@@ -28,9 +28,9 @@ use crate::local::{Local, LocalSettings, Previewed};
 use crate::mentions::{self, is_source};
 use crate::objects::Objects;
 use crate::part::ProjectPart;
-use crate::platform::{is_executable, is_pipe, private};
+use crate::platform::{is_executable, is_pipe};
 use crate::privacy::Privacy;
-use crate::reading::{changed, check_size, digest_of, unreadable};
+use crate::reading::{changed, check_size, digest_of, unnamed, unreadable};
 use crate::sent::{Originals, PathContent, SentFiles};
 use crate::times::{Times, modified_ns, order_of};
 use crate::used::{OtherReads, SentDirectory, UsedEntry};
@@ -97,6 +97,8 @@ enum Source {
     /// The copy of an object, by its place among all copies.
     Object(u64),
     Pack(PackPlan),
+    /// A directory that is packed only if the cluster lacks its archive.
+    Archive(Listing),
     /// A layer of this image, which is fetched only if the cluster lacks it.
     Layer(ImageName),
 }
@@ -143,22 +145,6 @@ fn must_be_no_pipe(path: &Path) -> Result<(), Error> {
     }
     let error = Error::usage(format!("{} is a pipe, which can be read only once", path.display()));
     Err(error.hint("save its data to a file; only `grey run --stdin` reads a pipe"))
-}
-
-/// An unlinked file with the content that `write` writes, positioned at its beginning.
-fn unnamed(write: impl FnOnce(&mut File) -> std::io::Result<()>) -> Result<File, Error> {
-    let random =
-        getrandom::u64().map_err(|error| Error::failed(format!("cannot name a temporary file: {error}")))?;
-    let path = std::env::temp_dir().join(format!("grey-input-{random:016x}"));
-    let made = || {
-        let mut options = OpenOptions::new();
-        let mut file = private(options.read(true).write(true).create_new(true)).open(&path)?;
-        std::fs::remove_file(&path)?;
-        write(&mut file)?;
-        file.rewind()?;
-        Ok(file)
-    };
-    made().map_err(|error| Error::io("write a copy of an input to", path.display(), &error))
 }
 
 impl Inputs {
@@ -822,16 +808,12 @@ impl Inputs {
             let (size_bytes, digest) = self.add_source(path)?;
             return Ok(BlobRequest { digest, size_bytes });
         }
-        let mut file = unnamed(|_| Ok(()))?;
-        archives::pack(path, &mut file)?;
+        let listing = Listing::of(path)?;
+        let (Blob { digest, size_bytes }, file) = listing.blob(&self.local.digest_cache)?;
         self.local.used.borrow_mut().packed.insert(path.to_owned());
-        let (size_bytes, digest) = file
-            .rewind()
-            .and_then(|()| digest_of(&mut file, |_| Ok(())))
-            .and_then(|read| file.rewind().map(|()| read))
-            .map_err(|error| Error::io("read the temporary archive of", path.display(), &error))?;
         let digest = digest.to_string();
-        self.sources.insert(digest.clone(), (Source::Spooled(file), size_bytes));
+        let source = file.map_or(Source::Archive(listing), Source::Spooled);
+        self.sources.insert(digest.clone(), (source, size_bytes));
         Ok(BlobRequest { digest, size_bytes })
     }
 
@@ -910,6 +892,7 @@ impl Inputs {
                 return Err(changed(path));
             }
             Source::Path(path) => File::open(path).map_err(|error| unreadable(path, &error))?,
+            Source::Archive(listing) => listing.pack()?.0,
             Source::Object(offset) => {
                 let file = self.objects()?.at(*offset);
                 file.map_err(|error| Error::io("read", "the copy of an object", &error))?

@@ -165,17 +165,17 @@ pub(crate) enum Part {
     File(PathBuf),
 }
 
-fn encoded(blob: Blob) -> Vec<u8> {
+pub(crate) fn encoded(blob: Blob) -> Vec<u8> {
     [&blob.digest.0[..], &blob.size_bytes.to_le_bytes()].concat()
 }
 
 /// Takes a blob from the start of a record.
-fn decoded(record: &mut &[u8]) -> Option<Blob> {
+pub(crate) fn decoded(record: &mut &[u8]) -> Option<Blob> {
     let digest = Digest(record.split_off(..32)?.try_into().ok()?);
     Some(Blob { digest, size_bytes: u64::from_le_bytes(record.split_off(..8)?.try_into().ok()?) })
 }
 
-fn damaged() -> Error {
+pub(crate) fn damaged() -> Error {
     Error::failed("a cached file digest is damaged").hint("--rehash replaces it")
 }
 

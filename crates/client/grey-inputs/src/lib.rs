@@ -32,7 +32,7 @@ pub use images::Registries;
 pub use local::{LocalSettings, Previewed};
 pub use objects::{ObjectCopy, Objects};
 pub use part::ProjectPart;
-pub use platform::{FileIdentity, identity, is_executable, is_pipe, is_private, private};
+pub use platform::{FileIdentity, hard_link_key, identity, is_executable, is_pipe, is_private, private};
 pub use reading::{digest_of_file, read_all, read_bounded};
 pub use sent::{Originals, PathContent, SentEntry, SentFiles};
 pub use used::OtherReads;

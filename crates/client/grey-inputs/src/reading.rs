@@ -1,13 +1,14 @@
 //! Reads files of a bounded size.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Seek};
 use std::path::Path;
 
 use grey_proof::{Digest, StreamDigest};
 use grey_request::limits::OUTPUT_LIMIT_BYTES;
 
 use crate::error::{Error, Fault};
+use crate::platform::private;
 
 pub fn unreadable(path: &Path, error: &io::Error) -> Error {
     Error { fault: Fault::Usage, ..Error::io("read", path.display(), error) }
@@ -16,6 +17,22 @@ pub fn unreadable(path: &Path, error: &io::Error) -> Error {
 pub(crate) fn changed(file: &Path) -> Error {
     Error::failed(format!("{} changed while it was sent", file.display()))
         .hint("run the command again when the file is complete, or do not send it")
+}
+
+/// An unlinked file with the content that `write` writes, positioned at its beginning.
+pub(crate) fn unnamed(write: impl FnOnce(&mut File) -> std::io::Result<()>) -> Result<File, Error> {
+    let random =
+        getrandom::u64().map_err(|error| Error::failed(format!("cannot name a temporary file: {error}")))?;
+    let path = std::env::temp_dir().join(format!("grey-input-{random:016x}"));
+    let made = || {
+        let mut options = OpenOptions::new();
+        let mut file = private(options.read(true).write(true).create_new(true)).open(&path)?;
+        std::fs::remove_file(&path)?;
+        write(&mut file)?;
+        file.rewind()?;
+        Ok(file)
+    };
+    made().map_err(|error| Error::io("write a copy of an input to", path.display(), &error))
 }
 
 /// Refuses a file that no cluster takes. Reading it for its digest would take hours.

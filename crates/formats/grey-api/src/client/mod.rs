@@ -7,6 +7,7 @@ pub(crate) mod address;
 pub(crate) mod body;
 mod by_path;
 pub(crate) mod connect;
+mod early_answer;
 mod expired_certificate;
 mod failover;
 pub(crate) mod in_process;

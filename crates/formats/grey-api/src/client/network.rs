@@ -16,6 +16,7 @@ use super::ClientError;
 use super::address::Address;
 use super::body::{HttpBody, boxed};
 use super::connect::{self, Backlog, TlsFault};
+use super::early_answer::ReadsOn;
 use super::failover::{Alternatives, Watched};
 use super::retry::Retries;
 use super::trust::Trust;
@@ -42,7 +43,7 @@ async fn handshake(to: Alternatives, backlog: Backlog) -> io::Result<SendRequest
     if !to.others.is_empty() {
         stream = Box::new(Watched::new(stream, to));
     }
-    let opened = hyper::client::conn::http1::handshake(stream).await;
+    let opened = hyper::client::conn::http1::handshake(ReadsOn(stream)).await;
     let (sender, connection) = opened.map_err(io::Error::other)?;
     // The connection ends when the sender is dropped. The sender reports its errors.
     tokio::spawn(async move { drop(connection.await) });
