@@ -54,10 +54,10 @@ class Grey:
         return list(self.executor.map(increment, range(count)))
 
     def separate(self, count):
-        """Calls that do not share tasks: a retry repeats a whole task."""
+        """Calls that do not share tasks: each has its own, which keeps its files after a cancel."""
         import grey
 
-        with grey.Executor(self.client, options=grey.Options(retries=1)) as executor:
+        with grey.Executor(self.client, options=grey.Options(keep_on_cancel=True)) as executor:
             return list(executor.map(increment, range(count)))
 
 

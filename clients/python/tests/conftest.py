@@ -28,6 +28,8 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     os.environ["GREY_MACHINE_CONTEXT"] = ""
     for variable in (*VARIABLES, *SWITCHES):
         os.environ.pop(variable, None)
+    # The calls of a local cluster have the home of their program.
+    os.environ["HOME"] = str(directory)
     os.environ["XDG_DATA_HOME"] = str(directory / "data")
     os.environ["XDG_CONFIG_HOME"] = str(directory / "config")
     os.environ["XDG_CACHE_HOME"] = str(directory / "cache")
@@ -45,7 +47,7 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """An empty project, which is the current directory."""
     (directory := tmp_path / "project").mkdir()
-    (directory / "grey-project.toml").write_text("version = 2\n")
+    (directory / "grey-project.toml").write_text('version = 2\n[defaults]\nproject = "."\n')
     monkeypatch.chdir(directory)
     return directory
 

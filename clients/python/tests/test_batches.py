@@ -195,7 +195,7 @@ def test_program_inside_of_a_task_may_be_silent_for_any_time(client, monkeypatch
     while client.task(task)["state"] != "running":
         time.sleep(0.01)
     with monkeypatch.context() as patch:
-        patch.setattr("grey.transport.ANSWER_TIMEOUT", 10)
+        patch.setattr("grey.programs.SILENCE_SECONDS", 1)
         assert client.exec(task, ["sleep", "11"]).exit_code == 0
     assert client.task(task)["running_ms"] > 10_000
     client.cancel_task(task)

@@ -30,7 +30,7 @@ def output_of(script, source, python=sys.executable, **variables):
     script.parent.mkdir(exist_ok=True)
     script.write_text(HEAD + textwrap.dedent(source))
     ran = subprocess.run([python, script], env=os.environ | variables, capture_output=True, text=True, check=False)
-    assert (ran.returncode, ran.stderr) == (0, "")
+    assert (ran.returncode, ran.stderr) == (0, ""), ran.stderr
     return ran.stdout
 
 
@@ -161,7 +161,7 @@ def test_late_import_counts_and_the_rest_of_its_directory_does_not(tmp_path, way
 def test_cached_call_has_the_search_path_and_the_customization_of_any_other(client, tmp_path):
     def look():
         path = [entry.replace(str(Path.cwd()), ".") for entry in sys.path]
-        return path, os.environ["PYTHONPATH"], sys.modules["sitecustomize"].MARK, sorted(os.environ)
+        return path, os.environ["PYTHONPATH"], sys.modules["sitecustomize"].MARK, {"CALLS_PYTHONPATH"} & {*os.environ}
 
     (tmp_path / "sitecustomize.py").write_text("MARK = 1")
     given = {"env": {"PYTHONPATH": f"{tmp_path}:src::{tmp_path}/"}, "retries": 1}

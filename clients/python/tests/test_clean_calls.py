@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import importlib
 import os
@@ -38,8 +39,6 @@ HARMLESS = [
     "os.chdir('data')",
     "tempfile.TemporaryDirectory().cleanup()",
     "open('best').read(); open('data/a', 'r+').close()",
-]
-HARMFUL = [
     "open('best', 'a').write('x')",
     "open('prepared', 'a').write('x')",
     "shutil.copy2('last', 'best')",
@@ -52,12 +51,17 @@ HARMFUL = [
     "os.chmod('.', 0o751)",
     "os.link('best', 'twin'); open('twin', 'a').write('x'); os.unlink('twin')",
     "shutil.rmtree('data'); os.mkdir('data')",
-    "[shutil.rmtree(one) if one.is_dir() else one.unlink() for one in Path().iterdir()]",
+    "shutil.rmtree('data'); Path('data').touch()",
+    "os.unlink('best'); os.mkdir('best'); Path('best/inner').touch()",
     MAP.format("best") + "view[0] = 65; view.close(); file.close()",
+]
+# Calls after which the process still uses a file that they have written.
+HARMFUL = [
     MAP.format("best") + "view[0] = 65; os.kept = view",
     "os.mapped[0] = 66",
     "os.opened.write('buffered')",
     "os.mkdir(os.environ['TMPDIR'] + '/scratch')",
+    "os.link('best', 'twin')",
 ]
 
 
@@ -124,9 +128,10 @@ def module(tmp_path, monkeypatch):
     del sys.modules["own_work"]
 
 
-def in_turn(client, function, items, **given):
-    """The results of calls that run one after the other, and the number of their processes."""
-    with grey.Executor(client, max_workers=1, **given) as executor:
+def in_turn(client, function, items, options=None, **given):
+    """The results of calls that run one after the other and keep no files, and the number of their processes."""
+    options = dataclasses.replace(options or grey.Options(), outputs=[])
+    with grey.Executor(client, max_workers=1, options=options, **given) as executor:
         calls = executor.map_futures(function, items)
         return [call.result(50) for call in calls], len({call.task for call in calls})
 
@@ -148,13 +153,13 @@ def test_calls_that_append_to_a_file_see_only_their_own_line(client):
             file.write(f"{number}\n")
         return Path("log.txt").read_text().split()
 
-    with grey.Executor(client) as executor:
+    with grey.Executor(client, options=grey.Options(outputs=[])) as executor:
         assert [executor.submit(append, number).result(50) for number in range(3)] == [["0"], ["1"], ["2"]]
         assert list(executor.map(append, range(6), chunksize=3)) == [[str(number)] for number in range(6)]
 
 
 @pytest.mark.parametrize("way", ["project", "inputs", "full", "walk"])
-def test_new_files_go_and_the_process_stays_while_other_changes_end_it(client, home, project, way):
+def test_files_are_restored_and_the_process_stays_unless_it_still_uses_one(client, home, project, way):
     options = grey.Options(project=project, sandbox="full" if way == "full" else None)
     if way == "inputs":
         options = grey.Options(inputs=list(project.iterdir()))
@@ -191,7 +196,7 @@ def test_large_input_that_tasks_share_is_watched_too(client, tmp_path, project):
     assert in_turn(client, use, [False] * 5, options=options) in [([(0, False)] * 5, count) for count in (1, 2)]
     assert in_turn(client, use, [False, True, True, False], options=options)[0] == [(0, False)] * 4
     steps, inputs = ["os.mapped[0] = 66", "open('best', 'a').write('x')"], [tmp_path / "large", *project.iterdir()]
-    assert check_steps(client, steps, grey.Options(inputs=inputs)) == 3
+    assert check_steps(client, steps, grey.Options(inputs=inputs)) == 2
 
 
 @pytest.mark.usefixtures("on_disk")
@@ -207,7 +212,7 @@ def test_change_is_seen_among_more_events_than_the_kernel_keeps(client, project)
     most = int(Path("/proc/sys/fs/inotify/max_queued_events").read_text())
     reads = f"for _ in range({most}): os.close(os.open('best', 0)); os.close(os.open('last', 0))\n"
     steps = [reads + "Path('new').touch()", reads + "os.unlink('data/a')"]
-    assert check_steps(client, steps, grey.Options(project=project)) == 2
+    assert check_steps(client, steps, grey.Options(project=project)) == 1
 
 
 @pytest.mark.usefixtures("on_disk")
@@ -361,7 +366,7 @@ def test_cache_directory_of_libraries_lasts_as_long_as_the_process(client):
 
 def test_calls_keep_their_proofs_when_one_changes_an_input(client, project):
     with grey.Executor(client, max_workers=1, options=grey.Options(project=project)) as executor:
-        calls = executor.map_futures(shutil.copy, ["last"] * 3, ["new", "best", "new"])
+        calls = executor.map_futures(shutil.copy, ["last"] * 3, ["new", "best", "newer"])
         futures.wait(calls)
         assert [call.proof()["result"]["exit_code"] for call in calls] == [0, 0, 0]
-        assert calls[0].task == calls[1].task != calls[2].task
+        assert calls[0].task == calls[1].task == calls[2].task

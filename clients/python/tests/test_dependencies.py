@@ -49,7 +49,7 @@ def test_results_that_stay_in_the_cluster_become_inputs_and_further_ones_pass_th
 
 
 def test_large_result_waits_for_a_cluster_that_restarts(executor, monkeypatch):
-    large = executor.submit(grey.function(retries=1)(lambda: bytes(2 << 20)))
+    large = executor.submit(grey.function(at_most_once=True)(lambda: bytes(2 << 20)))
     large.exception()
     save, errors = executor.client.save_output, [grey.UnreachableError("it restarts")]
 

@@ -62,9 +62,9 @@ def test_examples_run_isolated_on_a_founded_cluster(tmp_path):
     # The guide tells users without a lock file to set this option. As a default, it reaches every example.
     (project / "grey-project.local.toml").write_text('[defaults]\nenvironment = "local"\n')
     python = sys.executable if IS_THOROUGH else python_with_only_numpy(tmp_path / "environment")
-    with founded(tmp_path / "cluster") as variables:
-        assert run("cluster", "isolation", "full", env=variables).returncode == 0
-        variables = {name: value for name, value in variables.items() if IS_THOROUGH or name != "PYTHONPATH"}
+    with founded(tmp_path / "cluster") as operator:
+        assert run("cluster", "isolation", "full", env=operator).returncode == 0
+        variables = {name: value for name, value in operator.items() if IS_THOROUGH or name != "PYTHONPATH"}
         run_examples(project, python, variables, () if IS_THOROUGH else LARGE_PACKAGES)
 
 

@@ -277,20 +277,19 @@ def test_decorated_function_runs_here_and_on_the_cluster_with_its_options(client
         future = executor.submit(colour, "!")
         assert future.result(60) == "red!"
         assert list(executor.map(colour, "ab")) == ["reda", "redb"]
-    with pytest.raises(grey.ConfigurationError, match="write a number and a unit"):
+    with pytest.raises(grey.ConfigurationError, match="needs a number and a unit"):
         grey.function(memory="2 gigs")
     for seconds in (0, float("inf")):
-        with pytest.raises(grey.ConfigurationError, match="`timeout` is"):
+        with pytest.raises(grey.ConfigurationError, match="`timeout`"):
             grey.function(timeout=seconds)
 
 
 def test_arguments_of_the_wrong_type_are_refused_where_they_are_written(client):
-    assert grey.Options(env={"LEVEL": 9}).request()["env"] == {"LEVEL": "9"}
-    for wrong in ({"retries": "2"}, {"priority": "high"}, {"devices": {"gpu": "1"}}):
-        with pytest.raises(grey.ConfigurationError, match="write a whole number"):
+    for wrong in ({"retries": "two"}, {"priority": "high"}, {"devices": {"gpu": "one"}}):
+        with pytest.raises(grey.ConfigurationError, match="whole number"):
             grey.Options(**wrong)
     for name, number in {"timeout": -1, "retries": -1, "memory": -1, "priority": 300}.items():
-        with pytest.raises(grey.ConfigurationError, match=f"`{name}` is"):
+        with pytest.raises(grey.ConfigurationError, match=f"`{name}"):
             grey.Options(**{name: number})
     for wrong, advice in (
         ({"modules": "helpers"}, r"modules=\['helpers'\]"),
@@ -299,7 +298,8 @@ def test_arguments_of_the_wrong_type_are_refused_where_they_are_written(client):
     ):
         with pytest.raises(TypeError, match=advice):
             grey.Executor(client, **wrong)
-    assert grey.Options(timeout=dt.timedelta(minutes=1)).request()["timeout_ms"] == 60_000
+    with grey.Executor(client, options=grey.Options(env={"LEVEL": 9}, timeout=dt.timedelta(minutes=1))) as executor:
+        assert executor.submit(os.getenv, "LEVEL").result(60) == "9"
     with pytest.raises(TypeError, match="write a number of seconds"):
         client.wait_job("j1", timeout="10s")
     with pytest.raises(TypeError, match=r"`chunksize` is 25\.0; write a whole number"):
@@ -409,11 +409,11 @@ def test_map_takes_each_item_as_its_generator_yields_it(executor):
         ("map_futures", "executor.client", "cancel"),
     ],
 )
-@pytest.mark.parametrize("retries", [0, 1])
-def test_second_ctrl_c_at_any_step_of_a_cancel_leaves_no_task(client, tmp_path, method, owner, step, *, retries):
-    name = f"twice-{method}-{step}-{retries}"
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_second_ctrl_c_at_any_step_of_a_cancel_leaves_no_task(client, tmp_path, method, owner, step, *, is_alone):
+    name = f"twice-{method}-{step}-{is_alone}"
     if owner == "executor.client":
-        step = "cancel_job" if retries else "cancel_task"
+        step = "cancel_job" if is_alone else "cancel_task"
     process = program(
         tmp_path,
         f"""
@@ -428,7 +428,7 @@ def test_second_ctrl_c_at_any_step_of_a_cancel_leaves_no_task(client, tmp_path, 
                 raise KeyboardInterrupt
             setattr(owner, name, once)
 
-        with grey.Executor(name="{name}", options=grey.Options(retries={retries})) as executor:
+        with grey.Executor(name="{name}", options=grey.Options(at_most_once={is_alone})) as executor:
             results = executor.{method}(time.sleep, [600] * 2)
             while not all(map(executor.is_running, executor._scheduler.state.open)):
                 time.sleep(0.01)
@@ -516,7 +516,7 @@ def test_job_that_is_cancelled_during_its_submission_takes_one_request(client, m
 
     monkeypatch.setattr(client, "submit", cancelling)
     monkeypatch.setattr(client, "cancel_task", single.append)
-    with grey.Executor(client, name="cancelled-early", options=grey.Options(retries=1)) as executor:
+    with grey.Executor(client, name="cancelled-early", options=grey.Options(at_most_once=True)) as executor:
         executor.map(time.sleep, [600] * 6)
     assert not single
     assert [client.wait_job(job["id"], 60)["state"] for job in client.jobs(name="cancelled-early")] == ["cancelled"]

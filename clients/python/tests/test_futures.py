@@ -10,7 +10,6 @@ import time
 from helper_module import nap
 
 import grey
-from grey import transport
 
 # No worker has this label, so that a call with it waits until it is cancelled.
 NOWHERE = grey.Options(labels={"place": "nowhere"})
@@ -60,19 +59,14 @@ def test_follow_logs_waits_for_a_call_that_has_no_task_yet(client):
         assert b"".join(second.follow_logs()) == b"nap of 1 s\n"
 
 
-def test_follow_logs_waits_longer_than_a_response_may_take(client, monkeypatch):
+def test_follow_logs_waits_for_a_task_that_has_no_room(client):
     cores = client.cluster()["workers"][0]["cpu_millicores"] / 1000
     with grey.Executor(client, options=grey.Options(cpu=cores)) as executor:
         first = executor.submit(nap, 3)
         while not first.running():
             time.sleep(0.05)
         second = client.submit({"command": ["echo", "late"]})["first_task"]
-        with grey.Client() as impatient:
-            monkeypatch.setattr(transport, "ANSWER_TIMEOUT", 0.5)
-            monkeypatch.setattr(transport, "RETRY_DEADLINE", 0.5)
-            followed = impatient.follow_logs(second)
-            monkeypatch.undo()
-            assert b"".join(followed) == b"late\n"
+        assert b"".join(client.follow_logs(second)) == b"late\n"
 
 
 def test_follow_logs_ends_for_a_call_that_never_gets_a_task(client):
@@ -101,7 +95,7 @@ def test_running_is_true_from_start_to_end_of_a_call(client):
 
 
 def test_running_asks_the_cluster_rarely_for_many_calls(client, monkeypatch):
-    with grey.Executor(client, options=dataclasses.replace(NOWHERE, retries=1)) as executor:
+    with grey.Executor(client, options=dataclasses.replace(NOWHERE, at_most_once=True)) as executor:
         calls = executor.map_futures(nap, range(100))
         while any(call.task is None for call in calls):
             time.sleep(0.01)
@@ -136,7 +130,7 @@ def test_followed_output_continues_with_the_attempt_after_a_restart(tmp_path):
         time.sleep(600 if attempt == "1" else 0)
 
     with grey.Client(data_dir=tmp_path / "data") as client, grey.Executor(client) as executor:
-        call = executor.submit(grey.function(retries=1)(talk))
+        call = executor.submit(grey.function(keep_on_cancel=True)(talk))
         pieces = call.follow_logs()
         first = next(pieces)
         os.kill(client.cluster()["process_id"], signal.SIGKILL)

@@ -129,7 +129,7 @@ def test_old_joblib_is_refused_with_the_least_version(monkeypatch):
 
 @pytest.mark.parametrize("retries", [0, 1])
 @pytest.mark.parametrize("directory", [tempfile.gettempdir, os.getcwd])
-def test_items_of_a_batch_start_with_clean_files(client, caplog, directory, retries):
+def test_items_of_a_batch_start_with_clean_files(client, directory, retries):
     def append(number):
         if number % 4 == 0:
             return str(number)
@@ -137,9 +137,8 @@ def test_items_of_a_batch_start_with_clean_files(client, caplog, directory, retr
             file.write(str(number))
         return Path(file.name).read_text()
 
-    with grey.Executor(client, options=grey.Options(retries=retries)) as executor:
+    with grey.Executor(client, options=grey.Options(retries=retries, outputs=[])) as executor:
         assert outcome("grey", append, range(8), {"executor": executor}, batch_size=4) == list("01234567")
-    assert ("append` wrote seen" in caplog.text) == (directory is os.getcwd)
 
 
 def test_batch_that_writes_nothing_stays_one_call():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 import subprocess
 import sys
 import textwrap
@@ -25,6 +26,108 @@ def agreed(tmp_path, definitions, main):
         outputs.append(ran.stdout)
     assert outputs[0] == outputs[1]
     return outputs[0].splitlines()
+
+
+def agreed_on_files(tmp_path, definitions, main, files):
+    """The output and the files of a script in a Git work tree, which must be the same with either pool."""
+    found = []
+    for number, pool in enumerate(POOLS):
+        top = tmp_path / str(number)
+        body = textwrap.indent(textwrap.dedent(main), "    ")
+        source = f"{pool}\nimport os\nfrom pathlib import Path\n{textwrap.dedent(definitions)}"
+        for name, text in (files | {"code/own.py": f"{source}\nif __name__ == '__main__':{body}"}).items():
+            (top / name).parent.mkdir(parents=True, exist_ok=True)
+            (top / name).write_text(text)
+        subprocess.run(["git", "init", "--quiet", top], check=True)
+        command = [sys.executable, "-B", "-W", "error", "own.py"]
+        variables = os.environ | {"OWN_SETTING": "from the shell"}
+        ran = subprocess.run(command, cwd=top / "code", env=variables, capture_output=True, text=True, check=False)
+        assert (ran.returncode, ran.stderr) == (0, "")
+        paths = [path for path in top.rglob("*") if ".git" not in path.parts and path.name != "own.py"]
+        states = {str(path.relative_to(top)): state_of(path) for path in paths}
+        found.append((ran.stdout, states))
+    assert found[0] == found[1]
+    return found[0][0].splitlines()
+
+
+def state_of(path):
+    if path.is_symlink():
+        return path.readlink()
+    return path.is_dir() or (path.read_bytes(), os.access(path, os.X_OK))
+
+
+def test_calls_read_the_project_and_their_files_are_there_when_they_return(tmp_path):
+    definitions = """
+        def convert(name):
+            Path("../results/empty").mkdir(parents=True, exist_ok=True)
+            Path("../results", name).write_text(Path("../data", name).read_text().upper())
+            return name
+        def total(): return sorted(path.read_text() for path in Path("../results").glob("*.txt"))
+        def build():
+            Path("run.sh").write_text("true"); os.chmod("run.sh", 0o755); os.symlink("run.sh", "link")
+            Path("large").write_bytes(bytes(3 << 20)); Path(os.fsdecode(b"odd \\xff")).touch()
+        def note(text):
+            with open("../data/a.txt", "a") as file:
+                file.write(text)
+    """
+    main = """
+        with Pool(max_workers=2) as pool:
+            for name in pool.map(convert, ["a.txt", "b.txt"]):
+                print(Path("../results", name).read_text())
+            print(pool.submit(total).result())
+            pool.submit(build).result()
+            print(pool.submit(os.path.getsize, "large").result())
+            for text in "xy":
+                pool.submit(note, text).result()
+            os.unlink("../results/b.txt")
+            print(pool.submit(convert, "a.txt").result(), pool.submit(os.path.exists, "../results/b.txt").result())
+    """
+    output = agreed_on_files(tmp_path, definitions, main, {"data/a.txt": "one", "data/b.txt": "two"})
+    assert output == ["ONE", "TWO", "['ONE', 'TWO']", "3145728", "a.txt False"]
+
+
+def test_calls_get_the_variables_of_the_shell_and_of_the_program(tmp_path):
+    main = """
+        os.environ["LATER"] = "from the program"
+        with Pool(max_workers=1) as pool:
+            print(list(pool.map(os.getenv, ["OWN_SETTING", "LATER", "NEVER_SET"])))
+    """
+    assert agreed_on_files(tmp_path, "", main, {}) == ["['from the shell', 'from the program', None]"]
+
+
+def test_modules_find_their_data_and_calls_import_others_from_the_project(tmp_path):
+    files = {
+        "code/tables.py": "from pathlib import Path\ndef read(): return (Path(__file__).parent / 'table').read_text()",
+        "code/table": "rows",
+        "code/late.py": "NAME = 'late'",
+    }
+    main = """
+        with Pool(max_workers=1) as pool:
+            print(pool.submit(tables.read).result(), pool.submit(name).result())
+    """
+    definitions = "import tables\ndef name(): return __import__('late').NAME"
+    assert agreed_on_files(tmp_path, definitions, main, files) == ["rows late"]
+
+
+def test_files_of_the_initializer_and_of_calls_that_fail_or_keep_them_open_stay(tmp_path):
+    definitions = """
+        def prepare(): Path("prepared").write_text("ready")
+        def fail():
+            Path("partial").write_text("half")
+            raise ValueError
+        def keep_open():
+            os.kept = open("open.log", "w", buffering=1)
+            os.kept.write("line\\n")
+    """
+    main = """
+        with Pool(max_workers=1, initializer=prepare) as pool:
+            print(type(pool.submit(fail).exception()).__name__, Path("partial").read_text())
+        with Pool(max_workers=1) as pool:
+            __import__("logging").disable()
+            pool.submit(keep_open).result()
+            print(Path("open.log").read_text(), end="")
+    """
+    assert agreed_on_files(tmp_path, definitions, main, {}) == ["ValueError half", "line"]
 
 
 def test_work_of_the_initializer_on_a_class_lasts(tmp_path):

@@ -277,10 +277,7 @@ def test_options_read_amounts_as_task_files_do(client, cases):
         return members_of(client, options)[cases["member"]]
 
     expected = [*map(tuple, cases["accepted"]), *((written, None) for written in cases["refused"])]
-    for case in cases["different"]:
-        # Only Python gives a unit to a plain number.
-        has_own_unit = isinstance(case["written"], int)
-        expected.append((case["written"], case["python" if has_own_unit else "task_file"]))
+    expected += map(tuple, cases["only_in_python"])
     assert [(written, amount(written)) for written, _ in expected] == expected
 
 

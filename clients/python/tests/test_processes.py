@@ -247,14 +247,16 @@ def test_results_come_from_the_ended_task_after_a_long_outage(client, monkeypatc
         call = executor.submit(nap, 1)
         wait_until(call.logs)
         with monkeypatch.context() as patch:
-            patch.setattr("grey.programs.start", lambda *_: (_ for _ in ()).throw(grey.UnreachableError("away")))
+            patch.setattr(
+                "grey.scheduling.process.Program", lambda *_: (_ for _ in ()).throw(grey.UnreachableError("away"))
+            )
             executor._scheduler._pool.process_of(call.task)._program.close()
             assert (call.result(40), call.task) == (1, first.task)
 
 
 def test_calls_get_tasks_of_their_own_where_no_program_can_start_inside_of_one(client, monkeypatch):
     refusal = grey.RefusedError({"code": "conflict", "detail": "no programs", "status": 409})
-    monkeypatch.setattr("grey.programs.start", lambda *_: (_ for _ in ()).throw(refusal))
+    monkeypatch.setattr("grey.scheduling.process.Program", lambda *_: (_ for _ in ()).throw(refusal))
     with grey.Executor(client) as executor:
         assert list(executor.map(square, range(3), timeout=40)) == [0, 1, 4]
 

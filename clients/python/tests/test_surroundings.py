@@ -84,6 +84,7 @@ def test_missed_file_or_variable_gets_a_hint_and_arrives_on_request(client, tmp_
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("APP_MODE", "fast")
+    (tmp_path / ".greyignore").write_text("$APP_MODE\n")
     Path("table.csv").write_text("1")
     with grey.Executor(client) as executor:
         assert "grey.Options(inputs=['table.csv'])" in shown(executor, read)
@@ -96,20 +97,21 @@ def test_missed_file_or_variable_gets_a_hint_and_arrives_on_request(client, tmp_
         assert executor.submit(read).result(60) == "22"
 
 
-def test_written_files_get_a_warning_and_come_back_on_request(client, tmp_path, caplog):
+def test_files_of_the_output_directory_come_back_with_the_others(client, project, tmp_path):
     def plot():
         Path("plot.txt").write_text("x")
         Path(os.environ["GREY_OUT"], "more.txt").write_text("y")
 
-    with grey.Executor(client) as executor:
-        executor.submit(plot).result(60)
-    assert "wrote more.txt, plot.txt, which its worker deletes" in caplog.text
     with grey.Executor(client, options=grey.Options(outputs=["**"])) as executor:
         saved = executor.submit(plot).save_files(tmp_path)
     assert {path.name: path.read_text() for path in saved} == {"plot.txt": "x", "more.txt": "y"}
+    with grey.Executor(client) as executor:
+        executor.submit(plot).result(60)
+    assert {path.name: path.read_text() for path in project.glob("*.txt")} == {"plot.txt": "x", "more.txt": "y"}
 
 
-def test_project_is_the_directory_that_the_command_line_sends(client, tmp_path):
+def test_project_is_the_directory_that_the_command_line_sends(client, tmp_path, monkeypatch):
+    monkeypatch.setenv("GREY_IGNORED", "leave")
     files = {".gitignore": "*.log\ndata/\n", ".greyignore": "!data/\n", ".git/HEAD": "", "a.log": "", "data/x": "1"}
     files |= {"calls.py": "VALUE = 7", "sub/.gitignore": "secret", "sub/secret": "", "sub.txt": "x" * 600_000}
     for name, text in files.items():
@@ -123,7 +125,7 @@ def test_project_is_the_directory_that_the_command_line_sends(client, tmp_path):
             lambda: (__import__("calls").VALUE, Path("in/set/x").read_text(), Path("a.log").exists())
         )
         assert call.result(60) == (7, "1", False)
-        [own, _] = executor._scheduler._snapshots.take(options).members["directories"]
+        [own] = executor._series_for(None).take().files["directories"]
     assert run_like_a_call("--project", str(tmp_path), "--", "true").returncode == 0
     inputs = client.request("GET", f"/v1/tasks/{next(client.jobs())['first_task']}/provenance")["inputs"]
     assert own["digest"] in json.dumps(inputs)
@@ -157,26 +159,16 @@ def test_module_that_was_edited_after_its_import_gets_a_warning(client, tmp_path
         del sys.modules["tariff"]
 
 
-@pytest.mark.parametrize("retries", [0, 1])
-def test_notebook_shows_output_progress_and_the_lines_of_its_cells(client, capsys, monkeypatch, retries):
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_notebook_shows_output_progress_and_the_lines_of_its_cells(client, capsys, monkeypatch, is_alone):
     monkeypatch.setitem(sys.modules, "ipykernel", os)
     source, variables = "def cell():\n    return 1 / 0\n", {"__name__": "__main__"}
     monkeypatch.setitem(linecache.cache, "<cell-1>", (len(source), None, source.splitlines(keepends=True), "<cell-1>"))
     exec(compile(source, "<cell-1>", "exec"), variables)
-    with grey.Executor(client, options=grey.Options(retries=retries)) as executor:
+    with grey.Executor(client, options=grey.Options(at_most_once=is_alone)) as executor:
         assert list(executor.map(nap, [0.3, 0.3], progress=True)) == [0.3, 0.3]
         shown = capsys.readouterr()
         assert shown.out == "nap of 0.3 s\n" * 2
         assert "\rnap: 0 of 2 calls" in shown.err
         assert "\rnap: 2 of 2 calls" in shown.err
         assert "    return 1 / 0\n" in str(executor.submit(variables["cell"]).exception(60).__cause__)
-
-
-def test_package_without_a_binary_says_in_one_line_how_to_get_a_cluster(tmp_path, monkeypatch):
-    monkeypatch.delenv("GREY_BIN", raising=False)
-    monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr("sysconfig.get_path", lambda *_: str(tmp_path))
-    with grey.Executor(grey.Client(data_dir=tmp_path)) as executor:
-        lines = traceback.format_exception(executor.submit(abs, 1).exception(60))
-    assert len(lines) == 1
-    assert all(way in lines[0] for way in ("GREY_ADDR", "GREY_BINARY=build"))

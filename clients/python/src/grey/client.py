@@ -21,6 +21,7 @@ from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
 from . import sidecar
 from .binary import find_binary
 from .errors import BrokenConnectionError, ConfigurationError, GreyError, UnreachableError
+from .frames import written_path
 from .operations import Operations
 from .programs import Program
 from .shipping.snapshots import environment_of
@@ -109,11 +110,11 @@ class Client(Operations):
     @property
     def tenant(self) -> str | None:
         """The tenant of jobs that name none. A member of several tenants also uploads its files for this one."""
-        return self._transport.tenant
+        return self._transport.route["tenant"]
 
     @tenant.setter
     def tenant(self, name: str | None) -> None:
-        self._transport.tenant = name
+        self._transport.chosen["tenant"] = name
 
     @property
     def address(self) -> str:
@@ -415,7 +416,13 @@ class Client(Operations):
         An executable file stays executable if you select it by its path.
         """
         with replacing(Path(path).absolute()) as temporary:
-            request = {"call": "download", "task": task, "attempt": attempt, "file": file, "path": str(temporary)}
+            request = {
+                "call": "download",
+                "task": task,
+                "attempt": attempt,
+                "file": file,
+                "path": written_path(temporary),
+            }
             answer = self._transport.call(request).answer
             if answer["is_executable"] is None:
                 names = f"; its files are {', '.join(answer['names'])}" if answer["names"] else ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import struct
 import warnings
 from typing import IO, Any
@@ -52,6 +53,17 @@ def error_of(failure: dict[str, Any]) -> GreyError:
         refusal.hint = failure["hint"]
         return refusal
     return ERRORS.get(failure["kind"], GreyError)(failure["message"], failure["hint"])
+
+
+def written_path(path: str | os.PathLike[str]) -> str | list[int]:
+    """A path for a request. JSON has no text that is not UTF-8, so such a path is a list of its bytes."""
+    text = os.fspath(path)
+    return text if text.isascii() else list(os.fsencode(text))
+
+
+def read_path(written: str | list[int]) -> str:
+    """A path of an answer."""
+    return written if isinstance(written, str) else os.fsdecode(bytes(written))
 
 
 def warn(text: str) -> None:

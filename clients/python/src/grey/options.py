@@ -8,7 +8,7 @@ import os
 from dataclasses import dataclass, field, fields
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 from . import sidecar
 from .caller import IS_IN_CALL
@@ -31,8 +31,22 @@ CONSTRAINTS = ("labels", "sandbox", "tier", "partition", "workers", "avoid_worke
 FLAGS = ("keep_links", "rehash", "refresh_environment")
 
 
+class NotesGiven:
+    """Notes which options are given, because those override others even if they have their default value."""
+
+    def __new__(cls, *values: object, **named: object) -> Any:
+        options = super().__new__(cls)
+        known = fields(cast("Any", cls))
+        given = {*(one.name for one in known[: len(values)]), *named}
+        # `dataclasses.replace` passes all of them.
+        if len(named) == len(known):
+            given -= {one.name for one in known if named[one.name] is one.default}
+        vars(options)["_given"] = given
+        return options
+
+
 @dataclass(frozen=True)
-class Options:
+class Options(NotesGiven):
     """Resources, limits and placement of a call. Sizes and times are written as in task files."""
 
     # A field sets the key of a task file that has its name. New fields come last, because their order is public.
@@ -137,12 +151,6 @@ class Options:
     at_most_once: bool | None = None
     """With True, the call fails instead of starting again if its worker is lost."""
 
-    def __new__(cls, *values: object, **named: object) -> Options:
-        """Note which options are given, because those override others even if they have their default value."""
-        options = super().__new__(cls)
-        vars(options)["_given"] = {*(one.name for one in fields(cls)[: len(values)]), *named}
-        return options
-
     def __post_init__(self) -> None:
         """Refuse wrong values where they are written. A call that imports their module has no use for them."""
         if IS_IN_CALL:
@@ -152,6 +160,8 @@ class Options:
                 raise ConfigurationError(f"`{name}` is one name, `{value}`; write a list: [{str(value)!r}]")
             if hasattr(value, "__next__"):
                 raise ConfigurationError(f"`{name}` can be read only once; write `list(...)` around it")
+        if hasattr(self.any_labels, "items"):
+            raise ConfigurationError(f"`any_labels` is one set of labels; write a list: [{self.any_labels!r}]")
         for name in FLAGS:
             if getattr(self, name) not in (None, False, True):
                 raise ConfigurationError(f"`{name}` is {getattr(self, name)!r}; write True or False")
@@ -167,7 +177,7 @@ class Options:
 
     @functools.cached_property
     def given(self) -> dict[str, Any]:
-        """The options that the program has set. `dataclasses.replace` passes the others, too."""
+        """The options that the program has set."""
         values = {name: getattr(self, name) for name in sorted(vars(self)["_given"])}
         values = {name: value for name, value in values.items() if value is not None}
         return {name: value for name, value in values.items() if value or not isinstance(value, (tuple, dict))}

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import math
 import os
 import time
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import quote, urlencode
 
 from . import sidecar
+from .caller import IS_IN_CALL
 from .errors import BrokenConnectionError, ConfigurationError, GreyError, RefusedError, UnreachableError
 from .sidecar import Response, SidecarLostError
 from .steps import run_step
@@ -54,18 +56,26 @@ class Transport:
 
     def __init__(self, **choice: str | os.PathLike[str] | None) -> None:
         """Choose the cluster as the command line does."""
-        given = {name: os.fspath(value) for name, value in choice.items() if value is not None}
-        chosen = run_step({"call": "choose", **given})
-        self._cluster: str = chosen["cluster"]
-        self._is_local: bool = chosen["is_local"]
+        self._choice = {name: os.fspath(value) for name, value in choice.items() if value is not None}
         self.was_reached = False
-        self.address: str = chosen["address"]
-        self.tenant: str | None = chosen["tenant"]
+        # A call may have no cluster, and still imports modules that create a client.
+        if not IS_IN_CALL:
+            self.chosen  # noqa: B018 - a wrong choice must fail here
+
+    @functools.cached_property
+    def chosen(self) -> dict[str, Any]:
+        """The cluster's name for the binary, its address and its tenant."""
+        return cast("dict[str, Any]", run_step({"call": "choose", **self._choice}))
+
+    @property
+    def address(self) -> str:
+        """The address of the server that is asked first."""
+        return str(self.chosen["address"])
 
     @property
     def route(self) -> dict[str, str | None]:
         """The members by which a request names this cluster."""
-        return {"cluster": self._cluster, "tenant": self.tenant}
+        return {"cluster": self.chosen["cluster"], "tenant": self.chosen["tenant"]}
 
     def is_outage(self, error: Exception) -> bool:
         """Whether servers that were reached before are away. Their tasks go on meanwhile, so a wait does too.
@@ -105,13 +115,13 @@ class Transport:
                 if not repeatable or tries >= sidecar.MAX_TRIES:
                     raise
             except UnreachableError:
-                if not self._is_local or tries >= sidecar.MAX_TRIES:
+                if not self.chosen["is_local"] or tries >= sidecar.MAX_TRIES:
                     raise
                 self._start_local_cluster()
 
     def _start_local_cluster(self) -> None:
         try:
-            run_step({"call": "start", "cluster": self._cluster})
+            run_step({"call": "start", "cluster": self.chosen["cluster"]})
         except (ConfigurationError, RefusedError):
             raise
         except GreyError as error:

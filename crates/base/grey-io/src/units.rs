@@ -1,6 +1,6 @@
 //! Sizes and times as users write them: always with a unit.
 //!
-//! Python reads the same notation. `grey-taskfile/tests/units.json` has the test cases of both readers.
+//! `grey-taskfile/tests/units.json` has the test cases of this notation.
 
 /// The decimals of a number that count.
 const MAX_DECIMALS: usize = 18;

@@ -59,6 +59,8 @@ impl From<ClientError> for Failure {
         // A command has one exit status for all of these.
         let kind = match &error {
             ClientError::Broken { .. } => Kind::Broken,
+            // Without a status, the address is not that of an HTTP server.
+            ClientError::Unreadable { status: None, .. } => Kind::Configuration,
             ClientError::Unreadable { .. } => Kind::Other,
             ClientError::Refused(_) | ClientError::Unreachable { .. } => return Failure::of(&error.into()),
         };

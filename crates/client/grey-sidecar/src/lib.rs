@@ -7,6 +7,7 @@
 mod entries;
 mod failure;
 mod frames;
+mod paths;
 mod serving;
 mod snapshot;
 mod steps;

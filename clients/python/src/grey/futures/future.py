@@ -180,6 +180,7 @@ class Future(futures.Future[T]):
             LOGGER.warning(
                 "`%s` failed, so its files may be incomplete: %s: %s", self._name, type(error).__name__, error
             )
+        Path(directory).mkdir(parents=True, exist_ok=True)
         files = self.place.files if self.place else ()
         return [path for left in files for path in save_files(transport, left, Path(directory))]
 

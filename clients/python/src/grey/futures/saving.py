@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from grey.errors import ConflictError
-from grey.frames import error_of, warn
+from grey.frames import error_of, read_path, warn, written_path
 from grey.shipping.values import InFile
 
 if TYPE_CHECKING:
@@ -48,14 +47,9 @@ def save(transport: Transport, calls: Sequence[Left], **place: object) -> Respon
     return transport.call(request, lambda: [call.source for call in calls if isinstance(call.source, bytes)])
 
 
-def path_of(name: Sequence[int]) -> Path:
-    """A path in an answer, which need not be UTF-8."""
-    return Path(os.fsdecode(bytes(name)))
-
-
 def conflicts_in(pairs: Sequence[Any]) -> dict[Path, Path]:
     """The local paths in an answer, each with the place of the call's version."""
-    return {path_of(local): path_of(kept) for local, kept in pairs}
+    return {Path(read_path(local)): Path(read_path(kept)) for local, kept in pairs}
 
 
 def save_files(transport: Transport, left: Left, directory: Path) -> list[Path]:
@@ -63,7 +57,7 @@ def save_files(transport: Transport, left: Left, directory: Path) -> list[Path]:
     setup = left.snapshot.setup
     start = setup.members.get("workdir", "")
     whole = directory.absolute()
-    response = save(transport, [left], directory=str(whole), start=start, patterns=setup.outputs or ["**"])
+    response = save(transport, [left], directory=written_path(whole), start=start, patterns=setup.outputs or ["**"])
     for notice in response.notices:
         warn(notice["text"])
     for failure in response.answer["failures"].values():
@@ -72,4 +66,4 @@ def save_files(transport: Transport, left: Left, directory: Path) -> list[Path]:
         conflicts = conflicts_in(response.answer["conflicts"]).items()
         given = {directory / local.relative_to(whole): directory / kept.relative_to(whole) for local, kept in conflicts}
         raise ConflictError(str(error_of(conflict)), given)
-    return [directory / path_of(name) for name in response.answer["saved"]]
+    return [directory / read_path(name) for name in response.answer["saved"]]

@@ -233,7 +233,9 @@ class EndedTaskReader:
                 LOGGER.warning("`%s`, task %s: the result %s", function.name, self.task, text)
 
     def error_of_files(self, function: Function) -> CallError | None:
-        """The error of a call that has returned, if its task could not keep all of its files."""
+        """The error of a call that has returned, if it has missed a local file or could not keep its own."""
+        if self.outcome == "input_refused":
+            return CallError(f"`{function.name}` has not got a file: {self._message}", self.task, self.outcome)
         if function.setup.outputs == [] or self.outcome not in ("output_limit", "output_refused"):
             return None
         text = f"`{function.name}` has returned, but its files are incomplete: {self._message}"

@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from grey.errors import ConflictError
-from grey.frames import error_of, warn
+from grey.frames import error_of, warn, written_path
 from grey.futures.saving import conflicts_in, save
 
 if TYPE_CHECKING:
@@ -105,8 +105,9 @@ class Returns:
     def _save(self, calls: Sequence[Left]) -> dict[int, Exception]:
         """Returns the errors of single calls, by their positions."""
         directory = calls[0].snapshot.directory
-        series = f"{self._executor.labels['executor']} {directory}"
-        response = save(self._executor.client.transport, calls, directory=directory, start="", series=series)
+        series = f"{self._executor.labels['executor']} {directory!a}"
+        transport = self._executor.client.transport
+        response = save(transport, calls, directory=written_path(directory), start="", series=series)
         answer = response.answer
         messages = [str(error_of(answer["conflict"]))] if answer["conflict"] else []
         conflicts = conflicts_in(answer["conflicts"])

@@ -88,6 +88,7 @@ class Mentions:
             word = name if isinstance(name, bytes) else name.encode(errors="replace")
             if is_in_pickle(pickled, word) or has_word(code, word):
                 found.add(word.decode(errors="replace"))
-        found -= self.names
+        # A task gets it with the interpreter whose packages it names.
+        found -= {*self.names, "PYTHONPATH"}
         self.names |= found
         return bool(found)

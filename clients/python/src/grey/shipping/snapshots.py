@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from grey import sidecar
-from grey.frames import warn
+from grey.frames import read_path, warn
 from grey.options import OUTPUT_LIMIT_BYTES
 from grey.steps import run_step
 from grey.worker.formats import LARGE_BYTES
@@ -128,7 +128,7 @@ class Setup:
         self.output_ends: list[list[Any]] = answer["output_ends"]
         self.hints: list[str] = answer["hints"]
         """The members that a cluster of an earlier release lacks, and that a task can do without."""
-        self.project: str | None = answer["project"]
+        self.project = read_path(answer["project"]) if answer["project"] else None
         self.is_isolated: bool = answer["is_isolated"]
         self.is_cached = members.get("cache", "off") != "off"
         self.retries: int = members.get("retries", {}).get("failure", 0)

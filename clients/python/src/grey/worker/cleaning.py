@@ -186,6 +186,7 @@ class Cleaner:
             try:
                 baseline.compare()
                 baseline.added -= added
+                baseline.changed -= changed
                 written = [one for one in baseline.added | baseline.changed if "/__pycache__" not in one]
                 if written and not is_alone:
                     self.reason = f"wrote {self.shown_path(min(written))} during an import, beside other threads"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from stat import S_ISDIR, S_ISREG
 
-from .carrying import entry_of, has_entry
+from .carrying import entry_of
 from .formats import DIRECTORY, OUTPUT_PARTS
 from .loading import WORK
 
@@ -61,7 +61,7 @@ class Returning:
         """The list of these files. None if the worker has to collect them."""
         size = 0
         for path in kept:
-            if path.endswith(MARKS) or not has_entry(tree[path]):
+            if path.endswith(MARKS):
                 return None
             size += tree[path].st_size if S_ISREG(tree[path].st_mode) else 0
         if size > self.most_bytes:

@@ -6,6 +6,7 @@ import _pickle
 import os
 from stat import S_ISDIR
 
+from .carrying import has_entry
 from .cleaning import Cleaner, copy_up, offer_cache_directory
 from .connection import scratch_directory
 from .copies import MORE_COPIES, USUAL_COPIES
@@ -155,6 +156,8 @@ class Runner:
     def kept_of(self, traces: Traces, function: SentFunction) -> dict[str, str]:
         """The names of the written files that the client wants. It hears of those that it loses."""
         kept, others = self.returning.select(traces.written)
+        for path in [path for path in kept if not has_entry(traces.written[path])]:
+            self.warn(function, "special", f"left {kept.pop(path)}, but a result cannot have a pipe or a socket")
         # Libraries keep their caches under hidden names.
         visible = [name for name in others if not name.startswith(".")]
         unmatched = [name for name in visible if not os.path.isdir(f"{WORK}/{name}")]  # noqa: PTH112

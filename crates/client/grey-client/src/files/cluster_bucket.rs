@@ -29,8 +29,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PART_TIMEOUT: Duration = Duration::from_secs(600);
 /// A smaller file goes through a server, which takes fewer requests.
 const MIN_DIRECT_BYTES: u64 = 1 << 20;
-/// For this time after a probe has failed, later commands probe only for a file of this size. The Python package has the
-/// same rule and the same notes.
+/// For this time after a probe has failed, later commands probe only for a file of this size.
 const NOTE_LIFETIME: Duration = Duration::from_secs(3_600);
 const WORTH_A_PROBE_BYTES: u64 = 64 << 20;
 

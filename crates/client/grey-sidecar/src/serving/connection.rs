@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::failure::Failure;
-use crate::frames::{self, Said};
+use crate::frames;
 
 /// The most data in a frame of a response.
 const PIECE_BYTES: usize = 1 << 20;
@@ -69,7 +69,7 @@ impl Reply {
         Reply { writer, unsent: Vec::new() }
     }
 
-    pub(super) fn notice(&mut self, said: &Said) {
+    pub(super) fn notice(&mut self, said: &impl Serialize) {
         frames::append_json(&mut self.unsent, frames::NOTICE, said);
     }
 

@@ -73,6 +73,8 @@ pub(super) struct Follow {
     route: Route,
     task: String,
     stream: StreamName,
+    /// The attempt to which the offset belongs. By default, it is the latest one.
+    attempt: Option<u32>,
     offset: u64,
     /// Whether it goes on with later attempts.
     until_end_of_task: bool,
@@ -81,7 +83,7 @@ pub(super) struct Follow {
 pub(super) async fn follow(sidecar: &Sidecar, follow: Follow, reply: &mut Reply) -> Result<(), Failure> {
     let client = sidecar.client(&follow.route)?;
     let mut follower = LogFollower::new(&client, &follow.task, follow.stream);
-    follower.begin_at(None, follow.offset);
+    follower.begin_at(follow.attempt, follow.offset);
     // The answer comes when the task has started, so that a wrong name fails before it.
     let mut event = follower.next().await?;
     reply.answer(&json!({}));
@@ -90,7 +92,8 @@ pub(super) async fn follow(sidecar: &Sidecar, follow: Follow, reply: &mut Reply)
             None => return Ok(()),
             Some(LogEvent::Ended) if !follow.until_end_of_task => return Ok(()),
             Some(LogEvent::Piece(piece)) => reply.data(&piece),
-            Some(LogEvent::Began(_) | LogEvent::Ended) => {}
+            Some(LogEvent::Began(attempt)) => reply.notice(&json!({ "attempt": attempt })),
+            Some(LogEvent::Ended) => {}
         }
         reply.flush().await?;
         event = follower.next().await?;

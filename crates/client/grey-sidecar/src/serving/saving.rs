@@ -14,7 +14,7 @@ use grey_client::results::destination::Destination;
 use grey_client::results::landing::{CONFLICT, Clashes, Landing, Series, listed};
 use grey_client::results::output_directory::land_member;
 use grey_client::results::task_results::{save_outputs, with_kept_files};
-use grey_client::system::{bytes_of, path_of, plain_path};
+use grey_client::system::{path_of, plain_path};
 use grey_client::{NoticeKind, Reporter, harmless};
 use grey_directory::{is_private_mode, link_stays_inside};
 use grey_inputs::{Originals, PathContent};
@@ -27,6 +27,7 @@ use super::connection::{Reply, on_own_thread};
 use super::{Collected, Route, Sidecar};
 use crate::entries::{Head, Kind};
 use crate::failure::Failure;
+use crate::paths;
 use crate::snapshot::Snapshot;
 
 const BUFFER_BYTES: usize = 64 << 10;
@@ -36,6 +37,7 @@ const MAX_LINK_BYTES: u64 = 1 << 16;
 pub(super) struct Save {
     route: Route,
     snapshot: PathBuf,
+    #[serde(deserialize_with = "paths::read")]
     directory: PathBuf,
     /// The part of the task's paths that stands for `directory`.
     start: PathBuf,
@@ -167,11 +169,13 @@ async fn land(
         Err(error) if error.code == Some(CONFLICT) => Some(Failure::of(&error)),
         finished => finished.map(|()| None)?,
     };
-    let names = |(local, kept): (PathBuf, PathBuf)| [bytes_of(&save.directory.join(local)), bytes_of(&kept)];
+    let names = |(local, kept): (PathBuf, PathBuf)| {
+        [paths::written(&save.directory.join(local)), paths::written(&kept)]
+    };
     let arrived = landing.arrived_below(Path::new("")).into_iter();
     let saved = arrived.filter(|(_, content)| save.patterns.is_some() && *content != PathContent::Directory);
     Ok(json!({
-        "saved": Vec::from_iter(saved.map(|(path, _)| bytes_of(&path))),
+        "saved": Vec::from_iter(saved.map(|(path, _)| paths::written(&path))),
         "conflict": conflict,
         "conflicts": Vec::from_iter(landing.set_beside().into_iter().map(names)),
         "contested": Vec::from_iter(contested.into_iter().map(names)),
@@ -202,6 +206,19 @@ fn damaged(reason: impl core::fmt::Display) -> Error {
     Error::failed(format!("the files of a call cannot be read: {reason}"))
 }
 
+/// The data of an entry. It fails instead of ending early, so that no part of a file lands.
+struct Whole<R>(io::Take<R>);
+
+impl<R: Read> Read for Whole<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        if count == 0 && !buffer.is_empty() && self.0.limit() > 0 {
+            return Err(io::Error::other("the list of files ends early"));
+        }
+        Ok(count)
+    }
+}
+
 /// Lands the files that a process has sent with the result of a call.
 struct Carried<'a> {
     landing: &'a Landing,
@@ -225,7 +242,7 @@ impl Carried<'_> {
         while let Some(Head { kind, mode, path: name, size_bytes, .. }) =
             Head::read(&mut list).map_err(damaged)?
         {
-            let mut data = list.by_ref().take(size_bytes);
+            let mut data = Whole(list.by_ref().take(size_bytes));
             let text = String::from_utf8_lossy(&name).into_owned();
             let path = plain_path(&name);
             let path =
@@ -236,16 +253,13 @@ impl Carried<'_> {
             }
             match kind {
                 Kind::File => {
-                    drop(land_member(&mut data, &mut buffer, self.landing, &path, mode & 0o100 != 0)?)
+                    land_member(&mut data, &mut buffer, self.landing, &path, mode & 0o100 != 0)?;
                 }
                 Kind::Directory => self.landing.create_directory(&path)?,
                 Kind::Link => self.land_link(&name, &path, data.by_ref().take(MAX_LINK_BYTES))?,
                 Kind::Removed => {}
             }
             io::copy(&mut data, &mut io::sink()).map_err(damaged)?;
-            if data.limit() > 0 {
-                return Err(damaged("their list ends early"));
-            }
         }
         Ok(())
     }

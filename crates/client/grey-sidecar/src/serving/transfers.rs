@@ -14,7 +14,7 @@ use grey_client::harmless;
 use grey_client::results::destination::{Destination, Expected};
 use grey_client::results::landing::Landing;
 use grey_client::results::output_directory::copy_member;
-use grey_inputs::Inputs;
+use grey_inputs::{Inputs, digest_of_file};
 use grey_proof::StreamDigest;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -78,6 +78,7 @@ async fn receive(reader: &mut Reader) -> std::io::Result<Content> {
 
 async fn send(client: &Client, content: Content) -> Result<Json, Failure> {
     let mut inputs = Inputs::default();
+    let path = if let Content::File(path) = &content { Some(path.clone()) } else { None };
     let blob = match content {
         // The question whether the cluster has it would take longer than the upload.
         Content::Bytes(bytes) => return Ok(json!(client.post_blob(bytes).await?)),
@@ -90,8 +91,16 @@ async fn send(client: &Client, content: Content) -> Result<Json, Failure> {
             blob
         }
     };
-    upload::send(&inputs, client, &Collected::default()).await?;
-    Ok(json!(blob))
+    let Err(error) = upload::send(&inputs, client, &Collected::default()).await else {
+        return Ok(json!(blob));
+    };
+    // A command has one exit status for a changed file and for most other failures.
+    let is_changed =
+        |path: PathBuf| digest_of_file(&path).is_ok_and(|digest| digest.to_string() != blob.digest);
+    if error.refusal.is_none() && error.exit_status != UNREACHABLE && path.is_some_and(is_changed) {
+        return Err(inputs.changed(&blob.digest).into());
+    }
+    Err(error.into())
 }
 
 #[derive(Deserialize)]
@@ -108,6 +117,7 @@ pub(super) struct Download {
     attempt: Option<u32>,
     file: OutputFile,
     /// A new file in a directory that exists.
+    #[serde(deserialize_with = "crate::paths::read")]
     path: PathBuf,
 }
 

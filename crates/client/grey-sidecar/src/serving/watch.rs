@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use grey_client::error::Error;
 use grey_files::{Stamp, has_writer};
-use grey_inputs::PathContent;
+use grey_inputs::{PathContent, hard_link_key};
 use serde::{Deserialize, Serialize};
 
 use super::Sidecar;
@@ -184,8 +184,28 @@ impl Watch {
         all.is_some() && !self.absent.iter().any(|path| path.symlink_metadata().is_ok())
     }
 
+    /// Files can change by other names: those behind symlinks, and those with hard links.
+    fn add_other_names(&mut self) {
+        let mut targets = Vec::new();
+        let mut linked = Vec::new();
+        for path in self.paths.difference(&self.directories) {
+            let Ok(facts) = path.symlink_metadata() else { continue };
+            if facts.is_symlink() {
+                targets.extend(path.canonicalize().ok().filter(|target| target.is_file()));
+            } else if facts.is_file() && hard_link_key(&facts).is_some() {
+                linked.push(path.clone());
+            }
+        }
+        self.paths.extend(targets);
+        if !linked.is_empty() && self.named.len() + linked.len() <= MAX_NAMED_FILES {
+            self.named.extend(linked);
+            self.named_stamps = hash_of_stamps(self.named.iter(), |_, _| true);
+        }
+    }
+
     /// Begins to watch, and checks the time between the snapshot and the first event.
     fn first_stamps(&mut self, events: &mut Events) -> Option<u64> {
+        self.add_other_names();
         let mut covered = HashSet::new();
         self.has_events = true;
         let parents = self.paths.difference(&self.directories).filter_map(|path| path.parent());

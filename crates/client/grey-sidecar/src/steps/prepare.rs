@@ -111,7 +111,7 @@ pub fn prepare(request: &Request, host: Host, reporter: &dyn Reporter) -> Result
         "files": files,
         "hints": Vec::from_iter(fields(&task).keys().filter(|name| !kept.contains_key(*name))),
         "changes_bytes": changes_bytes,
-        "project": project.as_deref().map(Path::to_string_lossy),
+        "project": project.as_deref().map(crate::paths::written),
         "rehashes": Reading::default().rehashes(),
         "is_isolated": is_isolated(&task),
         "output_ends": Vec::from_iter(task.optional_outputs.iter().flat_map(|pattern| ends_of(pattern))),

@@ -10,8 +10,16 @@ use grey_taskfile::DEFAULTS_FILE;
 use crate::snapshot::Snapshot;
 
 /// The files that decide about a project, in its directory or above it.
-const RULES: [&str; 6] =
-    [GIT_IGNORE, GREY_IGNORE, DEFAULTS_FILE, PERSONAL_FILE, ".git/index", ".git/info/exclude"];
+const RULES: [&str; 8] = [
+    GIT_IGNORE,
+    GREY_IGNORE,
+    DEFAULTS_FILE,
+    PERSONAL_FILE,
+    ".git/HEAD",
+    ".git/index",
+    ".git/info",
+    ".git/info/exclude",
+];
 
 pub(super) fn add(snapshot: &mut Snapshot, inputs: &Inputs, built: &[Built], here: &Path) {
     let OtherReads { files, packed, has_patterns } = inputs.other_reads();

@@ -299,14 +299,8 @@ struct Amounts {
     member: String,
     accepted: Vec<(Json, u64)>,
     refused: Vec<Json>,
-    different: Vec<Difference>,
-}
-
-/// An amount that Python reads in another way.
-#[derive(Deserialize)]
-struct Difference {
-    written: Json,
-    task_file: Option<u64>,
+    /// Plain numbers, to which Python gives a unit. In a task file, the meant one is unclear.
+    only_in_python: Vec<(Json, u64)>,
 }
 
 fn shared_cases() -> Vec<Amounts> {
@@ -316,10 +310,10 @@ fn shared_cases() -> Vec<Amounts> {
 #[test]
 fn schema_and_parser_read_amounts_as_the_cases_shared_with_python_say() {
     let checker = Checker::new();
-    for Amounts { option, member, accepted, refused, different } in shared_cases() {
+    for Amounts { option, member, accepted, refused, only_in_python } in shared_cases() {
         let cases = (accepted.into_iter().map(|(written, value)| (written, Some(value))))
             .chain(refused.into_iter().map(|written| (written, None)))
-            .chain(different.into_iter().map(|case| (case.written, case.task_file)));
+            .chain(only_in_python.into_iter().map(|(written, _)| (written, None)));
         for (written, expected) in cases {
             let job = json!({ "version": 1, "task": [{ "command": ["x"], &option: written }] });
             let (by_schema, by_parser) = checker.verdicts(&job);

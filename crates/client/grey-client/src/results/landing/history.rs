@@ -3,13 +3,14 @@
 //! Each directory has a file in the cache with a short hash of the path and the content of each. Commands only append to
 //! it, so they need no lock. If it is lost, a fetch only keeps more than it has to.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use grey_inputs::{PathContent, read_bounded, remove_old_records};
 use grey_proof::{Digest, DigestBuilder};
+use parking_lot::Mutex;
 
 use crate::system::cache_directory;
 
@@ -17,6 +18,9 @@ use crate::system::cache_directory;
 const MAX_BYTES: u64 = 64 << 20;
 
 type Entry = [u8; 16];
+
+/// The entries of directories whose history has no file. A program that fetches several times still knows its own files.
+static UNRECORDED: Mutex<BTreeSet<(PathBuf, Entry)>> = Mutex::new(BTreeSet::new());
 
 #[derive(Default)]
 pub(crate) struct History {
@@ -78,8 +82,9 @@ impl History {
     }
 
     pub(super) fn add(&mut self, path: &Path, content: &PathContent) {
-        if let Some(file) = &mut self.file {
-            drop(file.write_all(&entry(path, content)));
+        match &mut self.file {
+            Some(file) => drop(file.write_all(&entry(path, content))),
+            None => drop(UNRECORDED.lock().insert((self.directory.clone(), entry(path, content)))),
         }
     }
 
@@ -96,6 +101,7 @@ impl History {
 
     pub(super) fn has(&mut self, path: &Path, content: &PathContent) -> bool {
         self.has_anywhere(path, |path| entry(path, content))
+            || UNRECORDED.lock().contains(&(self.directory.clone(), entry(path, content)))
     }
 
     /// Whether this history has the entry of a path, or that of a directory on its way has the entry of the rest.
