@@ -205,7 +205,8 @@ async fn listed(
     set: &JobSet,
     query: &JobQuery,
 ) -> Result<TaskList, Failure> {
-    let (state, from) = (filled(&query.state), filled(&query.from));
+    let state = filled(&query.state);
+    let from = filled(&query.from);
     if !set.has_reruns() {
         return session
             .call(calls::list_job_tasks(&job.id).limit(TASKS_SHOWN as u64).state(state).from(from))

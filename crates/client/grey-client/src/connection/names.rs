@@ -172,7 +172,8 @@ impl Selection {
         match &self.tasks(client, MAX_SHOWN + 1).await?[..] {
             [task] => Ok(task.id.clone()),
             tasks => {
-                let (name, tasks) = (harmless(name.unwrap_or(&self.job)), some(tasks.iter().map(shown_task)));
+                let name = harmless(name.unwrap_or(&self.job));
+                let tasks = some(tasks.iter().map(shown_task));
                 Err(Error::usage(format!("`{name}` fits several tasks: {tasks}"))
                     .hint("name one as JOB/STAGE/ITEM, or by its id"))
             }

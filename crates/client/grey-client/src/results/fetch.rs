@@ -93,7 +93,10 @@ impl Fetch<'_> {
 
 /// The note for results that are saved before their job has ended.
 fn unfinished(status: &JobStatus) -> Option<String> {
-    let job = Some(&status.id).filter(|_| !status.ended)?;
+    if status.ended {
+        return None;
+    }
+    let job = &status.id;
     let why = if is_stopping(status) { STOPPING } else { "tasks are still waiting or running" };
     Some(format!("the results of {job} are incomplete: {why}; repeat this after `grey job wait {job}`"))
 }

@@ -26,7 +26,8 @@ impl State {
 }
 
 fn has_digest(file: &mut File, size_bytes: u64, digest: Digest) -> io::Result<bool> {
-    let (mut hash, mut piece) = (StreamDigest::new(), vec![0; size_bytes.clamp(1, PIECE_BYTES) as usize]);
+    let mut hash = StreamDigest::new();
+    let mut piece = vec![0; size_bytes.clamp(1, PIECE_BYTES) as usize];
     while let length @ 1.. = file.read(&mut piece)? {
         hash.update(piece.get(..length).unwrap_or_default());
     }
@@ -57,7 +58,8 @@ impl Landing {
 
     /// Whether a path has this content. `stamp` is the digest of a reliable stamp with which it had it, before and after.
     pub fn has(&self, path: &Path, content: &PathContent, stamp: &mut Option<Digest>) -> bool {
-        let (place, known) = (self.top.join(path), stamp.take());
+        let place = self.top.join(path);
+        let known = stamp.take();
         let Some(facts) = self.facts(path) else { return false };
         let PathContent::File { digest, executable } = *content else {
             return !facts.is_file() && content_of(&place, &facts).as_ref() == Some(content);
@@ -77,7 +79,8 @@ impl Landing {
     /// Removes an entry that a fetch has created with this content, and the directories that become empty. An input of
     /// this command stays. Returns whether a file was removed.
     pub fn remove(&self, path: &Path, content: &PathContent) -> Result<bool, Error> {
-        let (state, place) = (&mut *self.state(), self.top.join(path));
+        let state = &mut *self.state();
+        let place = self.top.join(path);
         if state.originals.sent.contains_key(path)
             || state.originals.sent_elsewhere.contains_key(path)
             || self.facts(path).and_then(|facts| content_of(&place, &facts)).as_ref() != Some(content)
