@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import importlib
 from concurrent.futures import as_completed, wait
 from typing import TYPE_CHECKING
 
-from .client import Client
 from .errors import (
     BrokenConnectionError,
     CallError,
@@ -18,28 +18,39 @@ from .errors import (
     RemoteTraceback,
     UnreachableError,
 )
-from .executor import Executor
-from .functions import Function, function
-from .futures.future import Future
-from .joblib_backend import register_when_imported
+from .joblib_finder import register_when_imported
 from .notes import is_incomplete
-from .options import Options
-from .shipping.packed import Handle
 
 if TYPE_CHECKING:
     from .aio import AsyncClient
+    from .client import Client
+    from .executor import Executor
+    from .functions import Function, function
+    from .futures.future import Future
+    from .options import Options
+    from .shipping.packed import Handle
 else:
+    # Each process imports this package with the modules of its calls, and seldom uses these names.
+    _MODULES = {
+        "AsyncClient": "aio",
+        "Client": "client",
+        "Executor": "executor",
+        "Function": "functions",
+        "Future": "futures.future",
+        "Handle": "shipping.packed",
+        "Options": "options",
+        "function": "functions",
+    }
 
     def __getattr__(name: str) -> object:
-        """The import of `asyncio` takes as long as that of this package, and few programs need it."""
-        if name != "AsyncClient":
+        if name not in _MODULES:
             raise AttributeError(f"module 'grey' has no attribute {name!r}")
-        from .aio import AsyncClient  # noqa: PLC0415
+        globals()[name] = getattr(importlib.import_module(f"{__name__}.{_MODULES[name]}"), name)
+        return globals()[name]
 
-        return AsyncClient
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *_MODULES})
 
-
-register_when_imported()
 
 __all__ = [
     "AsyncClient",
@@ -64,3 +75,5 @@ __all__ = [
     "is_incomplete",
     "wait",
 ]
+
+register_when_imported()

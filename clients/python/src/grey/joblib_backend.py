@@ -1,15 +1,12 @@
-"""The backend `grey` of joblib, and so of scikit-learn. Importing joblib takes long, so this waits for the program."""
+"""The backend `grey` of joblib, and so of scikit-learn."""
 
 from __future__ import annotations
 
 import dataclasses
 import operator
-import sys
 import threading
-from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
-from .caller import IS_IN_CALL
 from .errors import ConfigurationError
 from .executor import Executor
 from .joblib_batches import Batch, BatchSize, take_files_with_items
@@ -19,7 +16,6 @@ from .shipping.pickling import dump_value
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from concurrent import futures
-    from importlib.machinery import ModuleSpec
     from types import ModuleType
 
 # These have no effect on results: Grey needs no folder for arrays, and has its own rules for idle processes.
@@ -60,8 +56,8 @@ def check_options(given: dict[str, Any], of_executor: dict[str, object]) -> None
         raise ConfigurationError(f"{names} cannot change the given `executor`", advice)
 
 
-def register(joblib: ModuleType) -> None:
-    """Define the backend, and let joblib know it."""
+def backend_for(joblib: ModuleType) -> type:
+    """The class of the backend."""
     base: Any = joblib.parallel.ParallelBackendBase
 
     class GreyBackend(base):  # type: ignore[misc]
@@ -137,38 +133,4 @@ def register(joblib: ModuleType) -> None:
             cancelled = [batch for batch in list(self._open) if batch.cancel()]
             self._executor.cancel([call for batch in cancelled for call in list(batch.calls)])
 
-    joblib.register_parallel_backend("grey", GreyBackend)
-
-
-class JoblibFinder:
-    """Registers the backend at the end of joblib's import."""
-
-    is_finding = False
-
-    def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
-        """The usual specification of joblib, with a loader that also registers the backend."""
-        if name != "joblib" or self.is_finding:
-            return None
-        self.is_finding = True
-        try:
-            spec = find_spec(name)
-        finally:
-            self.is_finding = False
-        loader: Any = spec and spec.loader
-        if execute := getattr(loader, "exec_module", None):
-
-            def execute_and_register(module: ModuleType) -> None:
-                execute(module)
-                if module.__name__ == name:
-                    register(module)
-
-            loader.exec_module = execute_and_register
-        return spec
-
-
-def register_when_imported() -> None:
-    """Register the backend now if the program has imported joblib, and else once it does."""
-    if hasattr(joblib := sys.modules.get("joblib"), "register_parallel_backend") and joblib:
-        register(joblib)
-    elif not IS_IN_CALL:
-        sys.meta_path.insert(0, JoblibFinder())
+    return GreyBackend

@@ -215,6 +215,9 @@ class EndedTaskReader:
 
     def warn_of_files(self, state: State, function: Function) -> None:
         """Pass on the worker's message about the files: always if the result may be incomplete, else once."""
+        # Files that come back by themselves bring their warnings along.
+        if not function.setup.outputs:
+            return
         if self._is_incomplete or (self._message and state.is_first_warning("outputs", function.name)):
             LOGGER.warning("`%s`, task %s: %s", function.name, self.task, self._message.replace("`--out` or ", ""))
 

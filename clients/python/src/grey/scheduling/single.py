@@ -275,8 +275,7 @@ class SingleCalls:
                 return functools.partial(call.future.end, error=incomplete)
             if function.setup.is_cached and not traceback:
                 ended.warn_of_cache(self._state, function, body)
-            if function.setup.outputs != []:
-                ended.warn_of_files(self._state, function)
+            ended.warn_of_files(self._state, function)
             if (result := ended.kept() if kind == KEPT else body) is not None:
                 return functools.partial(settle, call, result, traceback, ALL_OUTPUT, place)
         return functools.partial(call.future.end, error=ended.error(function, call.sources))
