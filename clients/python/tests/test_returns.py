@@ -181,6 +181,21 @@ def test_changed_module_that_a_call_has_imported_starts_a_new_process(client):
             assert executor.submit(version).result(60) == number
 
 
+def test_process_that_cannot_follow_an_edit_brings_back_no_earlier_version(client, project):
+    def look():
+        return __import__("late").VERSION, Path("data").read_text()
+
+    write("late.py", "VERSION = 1")
+    write("data", "0")
+    given = {"options": grey.Options(project="."), "initializer": write, "initargs": ["prepared"]}
+    with grey.Executor(client, max_workers=1, **given) as executor:
+        for version, data in [(1, "0"), (1, "1"), (2, "2")]:
+            write("late.py", f"VERSION = {version}")
+            write("data", data)
+            assert executor.submit(look).result(60) == (version, data)
+    assert [(project / name).read_text() for name in ("data", "prepared")] == ["2", "text"]
+
+
 def test_cached_call_that_looks_for_a_file_of_the_work_tree_fails(client, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     os.system("git init --quiet")

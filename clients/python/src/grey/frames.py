@@ -69,3 +69,8 @@ def read_path(written: str | list[int]) -> str:
 def warn(text: str) -> None:
     """Pass a notice on to the program."""
     warnings.warn(text.removeprefix("warning: "), GreyWarning, stacklevel=level_of_caller())
+
+
+def warn_in_background(text: str) -> None:
+    """The same from a thread of this package, where no line of the program is the cause."""
+    warnings.warn_explicit(text.removeprefix("warning: "), GreyWarning, "<grey>", 0, "grey")

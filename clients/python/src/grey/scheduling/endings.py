@@ -11,7 +11,7 @@ from grey.futures.results import Output, Place
 from grey.worker import formats
 
 from .calls import Call, Function, left_by
-from .records import EndedTaskReader, after_saving, exit_reason, settle, without_result
+from .records import EndedTaskReader, exit_reason, settle, without_result
 from .returns import Arrival, Returns
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ class Endings:
 
     def return_own_files(self, function: Function) -> None:
         """Save the files of the task's result, which belong to no call."""
-        self._returns.add(Arrival(left_by(function, self._task), function.series, None))
+        self._returns.add(Arrival(left_by(function, self._task), function.series))
 
     def _crash(self, ending: Ending) -> CallError:
         code, tail = ending.body
@@ -115,5 +115,4 @@ class Endings:
             end()
             return
         for left in files:
-            then = after_saving(call, end) if left is files[-1] else None
-            self._returns.add(Arrival(left, call.function.series, then))
+            self._returns.add(Arrival(left, call.function.series, call, end if left is files[-1] else None))

@@ -20,6 +20,8 @@ class Following:
     def __init__(self, function: Function) -> None:
         self.function = function
         """That of the present batch, with the files that the process has for it."""
+        self._before = function
+        self._count = 0
         self._earlier: list[weakref.ref[Snapshot]] = []
         self._steps_back = 0
         self._steps: list[Snapshot] = []
@@ -31,8 +33,15 @@ class Following:
         self._steps = []
         if target is not present and not (self._go_back(target) or self._go_on(present, target)):
             return False
+        if target is not present:
+            self._before = self.function
+            self._count += 1
         self.function = function
         return True
+
+    def function_after(self, count: int) -> Function:
+        """A function with the files that the process has after so many changes. It can have declined the latest one."""
+        return self.function if count == self._count else self._before
 
     def _go_back(self, target: Snapshot) -> bool:
         for position, earlier in enumerate(self._earlier):

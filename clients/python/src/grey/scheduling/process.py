@@ -441,7 +441,8 @@ class Process:
 
     def _has_own_files(self) -> bool:
         """Whether its result has files that belong to no call. A stopped call would have mixed its own with them."""
-        return self._reader.has_own_files and not self._was_stopped and self.queue.function.setup.outputs is None
+        are_wanted = not self._was_stopped and self.queue.function.setup.outputs is None
+        return are_wanted and self._reader.own_files_after is not None
 
     def _read_end(self, ended: EndedTaskReader, *, was_retired: bool) -> None:
         # The connection may have broken before the last records.
@@ -465,7 +466,7 @@ class Process:
             self._ended += 1
             self._interrupted(running[0], ended, is_first=not self._ended_in_all)
         elif self._has_own_files() and ended.has_files:
-            self._endings.return_own_files(self._following.function)
+            self._endings.return_own_files(self._following.function_after(self._reader.own_files_after or 0))
         self._give_back(self._ended)
 
     def _interrupted(self, call: Call, ended: EndedTaskReader, *, is_first: bool) -> None:

@@ -34,7 +34,7 @@ from grey.worker.formats import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Iterator, Mapping
 
     from grey.client import Client
     from grey.types import EndedTask
@@ -74,7 +74,9 @@ class RecordReader:
         """Whether the process has ended because it had no copy of a file."""
         self.carried: list[bytes | Value] = []
         """The lists of files that belong to the next call that ends."""
-        self.has_files_in_task = self.has_own_files = False
+        self.has_files_in_task = False
+        self.own_files_after: int | None = None
+        """If the process has files of its own, the number of changes that it has applied."""
 
     def feed(self, piece: bytes) -> Iterator[tuple[bytes, bytes | Value, str, int, int]]:
         """For each call that ends in a piece: the kind and body of its record, its traceback, and its streams' ends."""
@@ -126,7 +128,7 @@ class RecordReader:
         elif kind == FILES_IN_TASK:
             self.has_files_in_task = True
         elif kind == OWN_FILES:
-            self.has_own_files = True
+            self.own_files_after = data
         elif kind == BROKEN:
             self._state.broken = with_places(data, self._sources)
             self._state.fail_all(self._state.broken_error())
@@ -138,11 +140,6 @@ def settle(call: Call, body: bytes | Value, traceback: str, output: Output, plac
         call.future.settle(Outcome(output, traceback), body, place)
     else:
         call.future.settle_stored(Stored(body, output), place)
-
-
-def after_saving(call: Call, end: Callable[[], None]) -> Callable[[Exception | None], None]:
-    """The function that ends a call once its files are saved, or with the reason why they are not."""
-    return lambda error: call.future.end(error=error) if error else end()
 
 
 class EndedTaskReader:

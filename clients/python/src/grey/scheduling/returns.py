@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from grey.errors import ConflictError
-from grey.frames import error_of, warn, written_path
+from grey.frames import error_of, warn_in_background, written_path
 from grey.futures.saving import conflicts_in, save
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from grey.futures.saving import Left
     from grey.shipping.snapshots import Series
 
-    from .calls import Origin
+    from .calls import Call, Origin
 
 # Each arrival makes the next submission read the project again. So files wait for a pause between submissions, but at
 # most for so long, or for so many times as long as that reading takes.
@@ -27,6 +27,8 @@ MAX_WAIT_SECONDS = 0.1
 MAX_WAIT_READINGS = 10
 MAX_CALLS = 2000
 MAX_NAMED = 5
+# The kind of the notice that several calls have written identical files.
+REPEATED_FILES = "DoubtfulJob"
 
 
 class Arrival(NamedTuple):
@@ -34,8 +36,10 @@ class Arrival(NamedTuple):
 
     left: Left
     series: Series
-    then: Callable[[Exception | None], None] | None
-    """Ends their call. It gets the error if they could not be saved."""
+    call: Call | None = None
+    """The call that waits for them. It fails if they cannot be saved."""
+    end: Callable[[], None] | None = None
+    """Ends that call otherwise."""
 
 
 class Returns:
@@ -45,6 +49,7 @@ class Returns:
         self._executor = executor
         self._changed = threading.Condition()
         self._waiting: list[Arrival] = []
+        self._landing: list[Arrival] = []
         self._is_busy = False
         self._conflicts: dict[Path, Path] = {}
         self._messages: list[str] = []
@@ -59,6 +64,11 @@ class Returns:
             if not self._is_busy:
                 self._is_busy = True
                 threading.Thread(target=self._run, name="grey-returns", daemon=True).start()
+
+    def futures(self) -> set[object]:
+        """The futures of the calls that have ended, and only wait for their files."""
+        with self._changed:
+            return {arrival.call.future for arrival in (*self._waiting, *self._landing) if arrival.call}
 
     def join(self) -> None:
         """Wait until all files are saved."""
@@ -85,25 +95,30 @@ class Returns:
             while time.monotonic() < min(deadline, series.used_until + PAUSE_SECONDS):
                 time.sleep(PAUSE_SECONDS)
         with self._changed:
-            arrivals, self._waiting = self._waiting[:MAX_CALLS], self._waiting[MAX_CALLS:]
-            if not arrivals:
+            self._landing = self._waiting[:MAX_CALLS]
+            del self._waiting[:MAX_CALLS]
+            if not self._landing:
                 self._is_busy = False
                 self._changed.notify_all()
-            return arrivals
+            return self._landing
 
     def _land(self, arrivals: Sequence[Arrival]) -> None:
         try:
-            errors = self._save([arrival.left for arrival in arrivals])
+            errors = self._save(arrivals)
         except Exception as error:  # noqa: BLE001 - the callers get all of them, also warnings that they made errors
             errors = dict.fromkeys(range(len(arrivals)), error)
         for position, arrival in enumerate(arrivals):
-            if arrival.then:
-                arrival.then(errors.get(position))
-            elif position in errors:
+            if position not in errors:
+                if arrival.end:
+                    arrival.end()
+            elif arrival.call:
+                arrival.call.future.end(error=errors[position])
+            else:
                 self._error = self._error or errors[position]
 
-    def _save(self, calls: Sequence[Left]) -> dict[int, Exception]:
+    def _save(self, arrivals: Sequence[Arrival]) -> dict[int, Exception]:
         """Returns the errors of single calls, by their positions."""
+        calls = [arrival.left for arrival in arrivals]
         directory = calls[0].snapshot.directory
         series = f"{self._executor.labels['executor']} {directory!a}"
         transport = self._executor.client.transport
@@ -119,11 +134,13 @@ class Returns:
             self._contested |= contested
         # Without a `with` block, the program may never shut its executor down.
         if is_new and not self._executor.is_in_block:
-            warn(str(self._conflict(messages, conflicts, contested)))
+            warn_in_background(str(self._conflict(messages, conflicts, contested)))
         for notice in response.notices:
-            if notice["kind"] not in self._warned:
+            # The initializer writes the same files in each process.
+            is_expected = notice["kind"] == REPEATED_FILES and not all(arrival.call for arrival in arrivals)
+            if not is_expected and notice["kind"] not in self._warned:
                 self._warned.add(notice["kind"])
-                warn(notice["text"])
+                warn_in_background(notice["text"])
         return {int(position): error_of(failure) for position, failure in answer["failures"].items()}
 
     @staticmethod

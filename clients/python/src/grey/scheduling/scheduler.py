@@ -118,7 +118,8 @@ class Scheduler:
             # Only a process knows which calls of its batch have started.
             self.state.cancels_returned |= cancels_waiting
             self.state.changed.notify_all()
-            calls, in_processes = list(self.state.open), self._pool.futures_in_processes()
+            calls = list(self.state.open)
+            in_processes = self._pool.futures_in_processes() | self.returns.futures()
         for call in calls:
             if cancels_running or (cancels_waiting and call not in in_processes and not self.is_running(call)):
                 self._cancel(call)

@@ -20,7 +20,7 @@ from grey.futures.results import ALL_OUTPUT, Place
 from grey.worker.formats import KEPT
 
 from .calls import Call, Origin, left_by, number_of_task
-from .records import EndedTaskReader, RecordReader, after_saving, settle
+from .records import EndedTaskReader, RecordReader, settle
 from .returns import Arrival, Returns
 from .running import RunningTasks
 from .submission import Submitter, smaller_size
@@ -258,7 +258,7 @@ class SingleCalls:
                 call.future.place = place
             end = self._end_of(call, ended, place)
             if files and function.setup.outputs is None:
-                self._returns.add(Arrival(files[0], function.series, after_saving(call, end)))
+                self._returns.add(Arrival(files[0], function.series, call, end))
             else:
                 end()
         except Exception as error:  # noqa: BLE001 - the callers get all of them

@@ -54,7 +54,7 @@ ENDINGS = frozenset((VALUE, EXCEPTION, KEPT, DIED, TIMED_OUT, STOPPED))
 # The traceback of the next exception, a record of `logging`, a warning about files, and a failed initializer.
 TRACEBACK, LOG, WARNING, BROKEN = b"T", b"L", b"W", b"B"
 # A list with files of the next call that ends. The other 2 say that the result of the task has files: of that call,
-# which then is the last one, or of the process itself.
+# which then is the last one, or of the process itself. They have the number of batches whose changes it has applied.
 FILES, FILES_IN_TASK, OWN_FILES = b"F", b"I", b"O"
 # No further call can run in this process. It has the inputs that further processes should open for writing before
 # their first call, and whether they should copy more files.

@@ -149,7 +149,7 @@ class Runner:
         if not (cleaner.reason or is_left):
             return True
         if is_left and self.returning.ends:
-            self.journal.note(in_task, None)
+            self.journal.note(in_task, self.updates.count)
         self.note_end(cleaner, function)
         return False
 
@@ -211,12 +211,12 @@ class Runner:
 
     def finish(self) -> None:
         """Tell the client if the process has files of its own, such as those of its initializer."""
-        if not (cleaner := self.cleaner) or not self.returning.ends:
+        if not (cleaner := self.cleaner) or not self.returning.ends or self.updates.is_torn:
             return
         is_clean = bool(cleaner.reason) or cleaner.is_clean()
         paths = cleaner.own_paths if is_clean else cleaner.own_paths | cleaner.baseline.added | cleaner.baseline.changed
         if self.returning.select(paths)[0] or names_beside() - self.beside:
-            self.journal.note(OWN_FILES, None)
+            self.journal.note(OWN_FILES, self.updates.count)
 
     def drop_values(self, numbers: list[int]) -> None:
         """Remove large values that the client no longer has."""

@@ -13,6 +13,8 @@ from .loading import WORK, open_part
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from .carrying import Entry
     from .cleaning import Cleaner
     from .formats import Part
@@ -28,43 +30,59 @@ class Updates:
     def __init__(self, cleaner: Cleaner) -> None:
         self.cleaner = cleaner
         self.undoing: list[tuple[int, int]] = []
+        self.count = 0
+        """How often `follow` has succeeded. By that, the client knows which files the process has."""
+        self.is_torn = False
+        """Whether a change has failed halfway."""
         self.has_replaced = False
         """Whether the latest `follow` has changed or removed a file, instead of only adding some."""
 
     def follow(self, steps_back: int, changes: list[Part]) -> bool:
         """Undo the latest changes, or apply further ones. Returns False if only a new process can have those files."""
         copies = self.cleaner.copies
-        self.has_replaced = False
         try:
-            for _ in range(steps_back):
-                if self.apply(copies.entries_at(self.undoing.pop())) is None:
-                    return False
-            for part in changes:
-                with open_part(part) as file:
-                    reverse = self.apply(list(entries_in(file)))
-                if reverse is None or copies.size > MAX_REPLACED_BYTES:
-                    return False
-                self.undoing.append(copies.store(reverse))
+            replaced = {path for entries in self.steps(steps_back, changes) for path in self.replaced_by(entries)}
+            if copies.size > MAX_REPLACED_BYTES or (replaced and self.depends_on(replaced)):
+                return False
+            self.is_torn = True
+            for entries in self.steps(steps_back, changes):
+                reverse = self.apply(entries)
+                if changes:
+                    self.undoing.append(copies.store(reverse))
         except OSError:
             return False
+        del self.undoing[len(self.undoing) - steps_back :]
+        self.count += 1
+        self.is_torn = False
+        self.has_replaced = bool(replaced)
         # A finder remembers the names in its directory.
         for path, finder in list(sys.path_importer_cache.items()):
             if path.startswith(WORK) and not hasattr(finder, "archive"):
                 del sys.path_importer_cache[path]
         return True
 
-    def apply(self, entries: list[Entry]) -> list[bytes] | None:
-        """Change the files, and return the entries that undo it. None if the process depends on an old one."""
-        baseline = self.cleaner.baseline
+    def steps(self, steps_back: int, changes: list[Part]) -> Iterator[list[Entry]]:
+        """The entries of each step."""
+        for place in self.undoing[::-1][:steps_back]:
+            yield self.cleaner.copies.entries_at(place)
+        for part in changes:
+            with open_part(part) as file:
+                yield list(entries_in(file))
+
+    def replaced_by(self, entries: list[Entry]) -> list[str]:
+        """The present paths that have to go for these entries."""
         replaced = []
         for entry in entries:
-            status = baseline.recorded.get(path := f"{WORK}/{entry.name}")
+            status = self.cleaner.baseline.recorded.get(path := f"{WORK}/{entry.name}")
             if status and not (entry.kind == OF_DIRECTORY and S_ISDIR(status.st_mode)):
                 replaced.append(path)
+        return replaced
+
+    def apply(self, entries: list[Entry]) -> list[bytes]:
+        """Change the files, and return the entries that undo it."""
+        baseline = self.cleaner.baseline
+        replaced = self.replaced_by(entries)
         old = tree_of(replaced, baseline.is_exempt)
-        if old and self.depends_on(old):
-            return None
-        self.has_replaced |= bool(old)
         created = [entry for entry in entries if entry.kind != OF_REMOVAL]
         new_names = {self.outermost_new(entry.name) for entry in created} - {""}
         reverse = [piece for name in new_names for piece in entry_of("", None, name)]
@@ -85,8 +103,9 @@ class Updates:
             found, name = name, name.rpartition("/")[0]
         return found
 
-    def depends_on(self, old: dict[str, os.stat_result]) -> bool:
-        """Whether the process has imported or opened one of these files, or they are too large to keep."""
+    def depends_on(self, paths: set[str]) -> bool:
+        """Whether the process has imported or opened a file at these paths, or they are too large to keep."""
+        old = self.cleaner.baseline.recorded_at(paths)
         if any(variables.get("__file__") in old for variables in self.cleaner.modules.values()):
             return True
         held = {file for _, file in open_files()}
