@@ -130,7 +130,9 @@ fn python_writes_to_the_bucket_and_a_client_without_parts_through_the_server() {
     // Content that passes the disk leaves its folder behind.
     let blobs = cluster.path("s1/blobs");
     let mut python = cluster.command_of("python3".as_ref(), &["-B", "-c", script]);
-    let ran = Ran::of(python.env("PYTHONPATH", packages).env("GREY_BIN", grey_testkit::grey_binary()).output().unwrap());
+    let ran = Ran::of(
+        python.env("PYTHONPATH", packages).env("GREY_BIN", grey_testkit::grey_binary()).output().unwrap(),
+    );
     assert_eq!((ran.text.trim(), bucket.keys_with(&digest).len()), (digest.as_str(), 4), "{}", ran.errors);
     assert!(!blobs.join(&digest[..2]).exists());
     let relayed = runtime().block_on(cluster.client(1).post_blob(vec![7; 9 << 20].into())).unwrap().digest;

@@ -164,6 +164,7 @@ async def delayed_copy(reader, writer):
 
 async def relay(listener, port):
     async def serve(reader, writer):
+        writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
         await asyncio.gather(delayed_copy(reader, far_writer), delayed_copy(far_reader, writer))
 

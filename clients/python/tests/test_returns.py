@@ -5,10 +5,12 @@ from __future__ import annotations
 import os
 import random
 import shutil
+import sys
 import time
 from pathlib import Path
 
 import pytest
+from conftest import founded
 
 import grey
 
@@ -134,12 +136,32 @@ def test_file_above_the_project_is_kept(client, project):
     assert kept_texts(project) == ["above"]
 
 
-def test_removal_by_a_call_is_reported_and_leaves_the_local_file(client, project, caplog):
+def test_call_removes_a_file_that_has_come_back_but_none_of_the_user(client, project):
     write("input")
     with grey.Executor(client, max_workers=1) as executor:
-        assert list(executor.map(os.unlink, ["input"] * 2)) == [None, None]
-    assert (project / "input").exists()
-    assert caplog.text.count("removed input only on its worker") == 1
+        executor.submit(write, "journal").result(60)
+        executor.submit(os.unlink, "journal").result(60)
+        with pytest.warns(grey.GreyWarning, match="removed `input` only on its worker"):
+            executor.submit(os.unlink, "input").result(60)
+    assert ((project / "input").exists(), (project / "journal").exists()) == (True, False)
+
+
+def test_result_does_not_replace_a_file_that_the_program_still_writes(client, project):
+    with Path("same").open("w", buffering=1) as log:
+        log.write("before\n")
+        with pytest.raises(grey.ConflictError), grey.Executor(client) as executor:
+            executor.submit(write, "same", "call").result(60)
+        log.write("after\n")
+    assert ((project / "same").read_text(), kept_texts(project)) == ("before\nafter\n", ["call"])
+
+
+@pytest.mark.filterwarnings("ignore::grey.GreyWarning")
+def test_file_in_the_home_on_another_machine_is_kept(project, tmp_path):
+    with founded(tmp_path) as variables:
+        client = grey.Client(variables["GREY_ADDR"], token=variables["GREY_TOKEN"], ca=variables["GREY_CA"])
+        with grey.Executor(client, python=sys.executable) as executor:
+            executor.submit(lambda: (Path.home() / "same").write_text("home")).result(60)
+    assert kept_texts(project) == ["home"]
 
 
 @pytest.mark.usefixtures("project")

@@ -208,7 +208,14 @@ fn clients_and_a_worker_without_a_way_to_the_bucket_try_it_once() {
         std::fs::write(cluster.path("in"), vec![3; 1 << 20]).unwrap();
         let mut python =
             cluster.command_of("python3".as_ref(), &["-B", "-c", "import grey; grey.Client().upload('in')"]);
-        assert!(python.env("PYTHONPATH", packages).env("GREY_BIN", grey_testkit::grey_binary()).status().unwrap().success());
+        assert!(
+            python
+                .env("PYTHONPATH", packages)
+                .env("GREY_BIN", grey_testkit::grey_binary())
+                .status()
+                .unwrap()
+                .success()
+        );
     }
     // The worker's probes in the background name the first input.
     let first = Digest::of(&vec![1; 1 << 20]).to_string();

@@ -114,6 +114,7 @@ class Executor(futures.Executor):
         if self._options.cache:
             self._packer.stable_initializer(keeps_place=False)
         self._name = name
+        self._latest_key = b""
         self.is_in_block = False
         self._python, self._modules = os.fspath(python) if python else None, tuple(modules)
         # A task runs one call at a time.
@@ -262,14 +263,16 @@ class Executor(futures.Executor):
         if IS_IN_CALL:
             raise GreyError(NO_NESTED_CALLS, NESTED_HINT)
         name, own = name_of(fn), getattr(fn, "options", None)
-        if inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn):
-            raise PickleError(f"`{name}` yields, and a generator cannot be pickled", "return a list of its values")
         self._scheduler.check_open()
         series = self._series_for(own if isinstance(own, Options) else None)
         while True:
             is_cached = series.is_cached
             packer = StablePacker(self._packer) if is_cached else self._packer
             packed, key = pickling.dump_function(fn, name, packer.finish, is_cached=is_cached)
+            # The test takes a tenth of a submission, and most have the function of the one before.
+            if key != self._latest_key and (inspect.isgeneratorfunction(fn) or inspect.isasyncgenfunction(fn)):
+                raise PickleError(f"`{name}` yields, and a generator cannot be pickled", "return a list of its values")
+            self._latest_key = key
             now_ns = time.time_ns()
             snapshot = series.take(key, packed)
             # Only the snapshot tells whether the defaults of the project turn the cache on.

@@ -10,7 +10,6 @@ import contextlib
 import itertools
 import json
 import os
-import select
 import shutil
 import socket
 import subprocess
@@ -21,6 +20,7 @@ from typing import IO, TYPE_CHECKING, Any, cast
 from . import binary, cancellation
 from .errors import BrokenConnectionError
 from .frames import ANSWER, DATA, END, FAILURE, HEAD, NOTICE, error_of, frame, read_frame, request_frame
+from .probes import data_probe
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -98,9 +98,8 @@ class Sidecar:
         # Only Linux reports changes of files.
         for events in socket.recv_fds(self._control, 1, 1)[1] if self._control else ():
             os.set_inheritable(events, False)  # noqa: FBT003
-            poller = select.poll()
-            poller.register(events, select.POLLIN)
-            self._events, self._poll = events, poller.poll
+            self._events = events
+            self._poll = data_probe(events)
 
     def connect(self) -> Connection:
         """An idle connection, or a new one."""
@@ -130,7 +129,7 @@ class Sidecar:
         """Whether Linux has reported no change of files since the check that has returned this generation."""
         with self._checking:
             poll = self._poll
-            return generation == self._generation and poll is not None and not poll(0)
+            return generation == self._generation and poll is not None and not poll()
 
     def check(self, snapshot: str) -> tuple[bool, float, object]:
         """Whether the files of a snapshot are unchanged, for how many seconds only events can end that, and when."""

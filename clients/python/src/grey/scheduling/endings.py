@@ -52,7 +52,7 @@ class Endings:
         call = ending.call
         if ending.traceback and self._is_retried(call):
             return
-        files = [left_by(call.function, self._task, one) for one in ending.carried] or self._in_task(call, ended)
+        files = [left_by(call.function, self._task, one) for one in ending.carried] + self._in_task(call, ended)
         place = Place(self._task, files if call.function.setup.outputs else ())
         self._finish(call, files, functools.partial(settle, call, ending.body, ending.traceback, ending.output, place))
 

@@ -91,11 +91,14 @@ class Pool:
     def accept(self, calls: Sequence[Call], *, has_results: bool = False) -> None:
         """Queue calls of one function. Only a single call may have results among its arguments."""
         function = calls[0].function
-        results = {value for value in calls[0].values() if value.stored} if has_results else set()
-        stored = sorted(results, key=lambda value: value.number)[:MAX_INPUT_VALUES]
-        key = function.setup, *stored
-        with self.state.changed:
-            if function.setup.needs_own_task or function.setup in self._unserved:
+        setup = function.setup
+        stored = []
+        if has_results:
+            results = {value for value in calls[0].values() if value.stored}
+            stored = sorted(results, key=lambda value: value.number)[:MAX_INPUT_VALUES]
+        key = setup, *stored
+        with self.state.lock:
+            if setup.needs_own_task or setup in self._unserved:
                 self._single.queue(calls)
                 return
             if (queue := self._queues.get(key)) is None:

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 # The intended duration of a batch, and the most by which its size grows from one to the next.
 BATCH_SECONDS = 0.05
 BATCH_GROWTH = 16
+MIN_BATCH_SECONDS = 1e-6
 # The pauses between attempts to connect.
 FIRST_WAIT = 0.004
 MAX_WAIT = 0.5
@@ -117,6 +118,7 @@ class Process:
         self._batch = self._sent_batch = self._ended = self._ended_in_all = 0
         self._is_ready = False
         self._size = 1
+        self._batch_seconds = 0.0
         self._reader = RecordReader(pool.state)
         self._ends = (0, 0)
         self._place = Place(task)
@@ -265,14 +267,14 @@ class Process:
     def _serve(self) -> None:
         """Run batches until the process ends, which breaks the connection."""
         while self.calls or self._take():
-            begun = time.monotonic()
             if self._sent_batch < self._batch:
                 self._send_batch()
             if any(call.future.done() for call in self.calls[self._ended :]):
                 self.end_cancelled()
             while not self._is_ready or self._sent_batch < self._batch:
                 self._receive()
-            calls_per_batch = self._ended * BATCH_SECONDS / (time.monotonic() - begun)
+            # The time here would include the way to the cluster, which can be longer than a whole batch.
+            calls_per_batch = self._ended * BATCH_SECONDS / max(self._batch_seconds, MIN_BATCH_SECONDS)
             self._size = max(1, min(int(calls_per_batch), BATCH_GROWTH * max(self._size, self._ended)))
             with self._state.changed:
                 self.calls, self._ended = [], 0
@@ -387,7 +389,7 @@ class Process:
         if kind == formats.RECORDS:
             self._read_records(content)
         elif kind == formats.STATE:
-            self._sent_batch, allowed, self._is_ready, is_spent = PROGRESS.unpack(content)
+            self._sent_batch, allowed, self._is_ready, is_spent, self._batch_seconds = PROGRESS.unpack(content)
             if is_spent:
                 self._pool.copied_up.update(self._reader.retimed)
                 self._pool.copies_more |= self._reader.needs_copies

@@ -59,9 +59,9 @@ class Scheduler:
         """Run calls of one function with the same setup, each as soon as the calls among its arguments have ended."""
         dependent = [call for call in calls if not isinstance(call.arguments, bytes) and call.dependencies]
         others = set(dependent)
-        with self.state.changed:
+        with self.state.lock:
             self.check_open()
-            self.state.open.update(call.future for call in calls)
+            self.state.open.update([call.future for call in calls])
             self.state.submissions += 1
             if ready := [call for call in calls if call not in others] if others else calls:
                 self._pool.accept(ready)

@@ -152,6 +152,7 @@ class TaskBuilder:
             # They would make equal calls differ for the cache, and their records put times into the result.
             "log_levels": {} if setup.is_cached or setup.members.get("reproducible") else log_levels(),
             "output_ends": [] if setup.outputs == [] else setup.output_ends,
+            "sends_removals": setup.outputs is None,
             "max_result_bytes": MAX_SINGLE_RESULT_BYTES if is_single else MAX_RESULT_BYTES,
             "output_limit": setup.members["output_limit_bytes"],
         }

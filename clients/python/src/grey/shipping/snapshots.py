@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from grey import sidecar
 from grey.frames import read_path, warn
 from grey.options import OUTPUT_LIMIT_BYTES
+from grey.probes import directory_probe, present_directory
 from grey.steps import run_step
 from grey.worker.formats import LARGE_BYTES
 
@@ -98,14 +99,6 @@ def own_environment() -> str:
     return str(directory)
 
 
-def present_directory() -> str | None:
-    """The current directory, unless it was removed."""
-    try:
-        return os.getcwd()  # noqa: PTH109 - each submission asks, and `Path.cwd` takes several times as long
-    except OSError:
-        return None
-
-
 def environment_of(transport: Transport, options: Options) -> dict[str, Any]:
     """Build the environment of options, and return the members of a task that name it."""
     step = step_for(transport, [options], "unused", ())
@@ -176,7 +169,8 @@ class Series:
         self._rehashes = False
         self._is_reproducible = bool(given(layers, "reproducible"))
         # The state of the program, and of the sidecar's events, in which the latest snapshot is known to hold.
-        self._directory: str | None = None
+        self._probe_directory = directory_probe()
+        self._directory: object = None
         self._variables: object = None
         self._generation: object = None
         self._holds_until = 0.0
@@ -193,7 +187,7 @@ class Series:
             self.used_until = math.inf
             try:
                 # The mapping behind `os.environ` is much quicker to compare.
-                variables, directory = getattr(os.environ, "_data", os.environ), present_directory()
+                variables, directory = getattr(os.environ, "_data", os.environ), self._probe_directory()
                 if variables != self._variables or directory != self._directory:
                     self._variables, self._directory, self._mentions = None, directory, self._mentions.renewed()
                 if self._mentions.add(key, packed, is_declared=self.is_cached or self._is_reproducible):

@@ -99,6 +99,8 @@ class Cleaner:
         roots = [WORK, *([scratch] if is_own else []), self.out]
         own = [f"{self.out}/{name}" for name in (RESULT, KEPT_RESULT)]
         own += [f"{scratch}/{name}" for name in (LIBRARY_CACHE, *map(STREAM_FILE.format, (1, 2)))]
+        # The worker can put the home there, and collects its files at the end.
+        own.append(os.path.realpath(os.environ.get("HOME", WORK)))
         values = f"{WORK}/{VALUE_FILE.format('')}"
         try:
             exempt = {*own, *mount_points()} - {*roots}

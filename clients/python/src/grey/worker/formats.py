@@ -71,9 +71,9 @@ HELLO, PIECE, BATCH, CHUNK, STOP, FINISH = b"h", b"p", b"b", b"c", b"s", b"f"
 RECORDS, STDOUT, STDERR, STATE, LAST = b"r", b"1", b"2", b"n", b"l"
 # A piece begins with the number of its value and its offset, and a batch with its number and that of its calls.
 NUMBERS = Struct("<QQ")
-# The number of the batch, how many of its calls may start, whether the process waits for the next batch, and whether
-# it is spent.
-PROGRESS = Struct("<QQ??")
+# The number of the batch, how many of its calls may start, whether the process waits for the next batch, whether it
+# is spent, and the seconds that the batch has taken there.
+PROGRESS = Struct("<QQ??d")
 
 # Tasks have neither the address nor a token of the cluster.
 NO_NESTED_CALLS = "calls cannot submit calls"

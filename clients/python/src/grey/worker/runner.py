@@ -6,7 +6,7 @@ import _pickle
 import os
 from stat import S_ISDIR
 
-from .carrying import has_entry
+from .carrying import entry_of, has_entry
 from .cleaning import Cleaner, copy_up, offer_cache_directory
 from .connection import scratch_directory
 from .copies import MORE_COPIES, USUAL_COPIES
@@ -136,6 +136,7 @@ class Runner:
         is_left = True
         if traces:
             kept = self.kept_of(traces, function)
+            self.note_removed(traces, function)
             try:
                 pieces = None if cleaner.reason else self.returning.carried(kept, traces.written)
             except OSError:  # The worker can say what is wrong with the file.
@@ -164,12 +165,17 @@ class Runner:
         if unmatched and self.returning.ends:
             names = ", ".join(sorted(unmatched)[:MAX_NAMED_FILES])
             self.warn(function, "unmatched", f"wrote {names}, which `outputs` does not match, so it is not kept")
+        return kept
+
+    def note_removed(self, traces: Traces, function: SentFunction) -> None:
+        """Tell the client of the files that the call has removed."""
         files = [path for path, was in traces.replaced.items() if not S_ISDIR(was.st_mode)]
         removed, _ = self.returning.select(path for path in files if path not in traces.written)
-        if removed:
+        if removed and self.settings["sends_removals"]:
+            self.journal.add(FILES, [piece for name in removed.values() for piece in entry_of("", None, name)])
+        elif removed:
             names = ", ".join(sorted(removed.values())[:MAX_NAMED_FILES])
             self.warn(function, "removed", f"removed {names} only on its worker; a result cannot remove your files")
-        return kept
 
     def note_end(self, cleaner: Cleaner, function: SentFunction) -> None:
         """Tell the client that no call can follow, and what further processes can do better."""

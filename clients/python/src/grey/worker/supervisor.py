@@ -87,6 +87,7 @@ class Supervisor:
         self.batch = self.allowed = self.ended = self.ended_in_all = 0
         self.cancelled: set[int] = set()
         self.is_busy = False
+        self.batch_at = self.batch_seconds = 0.0
         self.values: set[str] = set()
         self.told = b""
         self.heard_at = self.told_at = self.call_at = time.monotonic()
@@ -106,7 +107,9 @@ class Supervisor:
         while not self.child.has_ended():
             is_done = self.wait(TICK_SECONDS if self.is_busy or self.is_ending else IDLE_TICK_SECONDS)
             self.collect()
-            self.is_busy = self.is_busy and not is_done
+            if is_done and self.is_busy:
+                self.is_busy = False
+                self.batch_seconds = time.monotonic() - self.batch_at
             self.check(time.monotonic())
             self.tell()
         self.allowed -= self.child.take_back()
@@ -175,7 +178,7 @@ class Supervisor:
         elif kind in (BATCH, CHUNK) and not self.is_ending:
             self.batch, self.allowed = NUMBERS.unpack_from(content)
             self.ended, self.is_busy, self.cancelled, self.cancel_at = 0, True, set(), NEVER
-            self.call_at = time.monotonic()
+            self.call_at = self.batch_at = time.monotonic()
             self.take_back_at = self.call_at + BATCH_SECONDS if kind == BATCH else NEVER
             self.child.send(bytes(content[NUMBERS.size :]), self.allowed)
         elif kind == STOP:
@@ -276,7 +279,7 @@ class Supervisor:
             piece = os.pread(self.journal.file, min(self.whole - self.sent, PIECE_BYTES), self.sent)
             found, self.sent = found + message(RECORDS, piece), self.sent + len(piece)
         is_ready = self.sent == self.whole and not self.is_busy and not self.is_ending
-        state = PROGRESS.pack(self.batch, self.allowed, is_ready, self.is_spent)
+        state = PROGRESS.pack(self.batch, self.allowed, is_ready, self.is_spent, self.batch_seconds)
         if state != self.told or time.monotonic() > self.told_at + HEARTBEAT_SECONDS:
             found, self.told = found + message(STATE, state), state
         return found

@@ -247,7 +247,10 @@ impl Carried<'_> {
             let path = plain_path(&name);
             let path =
                 path.ok_or_else(|| Error::failed(format!("`{}` cannot be created here", harmless(&text))))?;
-            let kind = if self.is_wanted(&text) { kind } else { Kind::Removed };
+            if !self.is_wanted(&text) {
+                io::copy(&mut data, &mut io::sink()).map_err(damaged)?;
+                continue;
+            }
             if matches!(kind, Kind::File | Kind::Directory) && is_private_mode(mode.into()) {
                 self.landing.expect_private(Path::new(""), std::slice::from_ref(&text))?;
             }
@@ -257,9 +260,20 @@ impl Carried<'_> {
                 }
                 Kind::Directory => self.landing.create_directory(&path)?,
                 Kind::Link => self.land_link(&name, &path, data.by_ref().take(MAX_LINK_BYTES))?,
-                Kind::Removed => {}
+                Kind::Removed => self.remove(&path, &text)?,
             }
             io::copy(&mut data, &mut io::sink()).map_err(damaged)?;
+        }
+        Ok(())
+    }
+
+    fn remove(&self, path: &Path, name: &str) -> Result<(), Error> {
+        if !self.landing.remove_returned(path)? {
+            let text = format!(
+                "a call has removed `{}` only on its worker, because that file is yours",
+                harmless(name)
+            );
+            self.reporter.notify(NoticeKind::ResultIncomplete, &text);
         }
         Ok(())
     }

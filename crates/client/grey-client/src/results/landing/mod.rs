@@ -29,6 +29,7 @@ use history::History;
 use parking_lot::{Mutex, MutexGuard};
 pub use report::{CONFLICT, listed};
 use series::Turn;
+use series::is_being_written;
 pub use series::{Clashes, Series};
 
 use super::local_files::{Part, directory_of, write_link};
@@ -360,6 +361,12 @@ impl Landing {
         } else {
             action
         };
+        // The program of a series goes on, and would write to a file that has lost its name.
+        let is_replaced =
+            matches!(action, Action::Write | Action::Displace) && content.as_ref() != Some(incoming);
+        let is_in_use = || facts.as_ref().is_some_and(Metadata::is_file) && is_being_written(&place);
+        let action =
+            if state.turn.is_some() && is_replaced && is_in_use() { Action::Conflict } else { action };
         // A file that the user has written, or that the task has only continued, remains the user's work.
         let is_own =
             sent.is_none() && content.as_ref() != Some(incoming) && *incoming != PathContent::Directory;

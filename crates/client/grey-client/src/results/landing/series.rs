@@ -4,9 +4,11 @@
 //! arrives, and the program may have read it. So it stays, and [`KEPT`](super::KEPT) gets all versions beside it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use grey_files::has_writer;
 use grey_inputs::PathContent;
 
 use super::action::content_of;
@@ -70,6 +72,24 @@ impl Landing {
         (Series { kept: state.kept.clone(), ..series }, Clashes { contested, repeated })
     }
 
+    /// Follows the removal of a file that only results have written. A database would otherwise meet its stale journal.
+    /// Returns false if the file is the user's, and stays.
+    pub fn remove_returned(&self, path: &Path) -> Result<bool, Error> {
+        let state = &mut *self.state();
+        let place = self.top.join(path);
+        let Some(facts) = self.facts(path) else { return Ok(true) };
+        let Some(content) = content_of(&place, &facts).filter(|_| !facts.is_dir()) else { return Ok(false) };
+        if state.history.is_none() {
+            state.history = self.open_history();
+        }
+        let is_returned = state.history.as_mut().is_some_and(|history| history.has(path, &content));
+        if !is_returned || state.originals.sent.get(path) != Some(&content) || is_being_written(&place) {
+            return Ok(false);
+        }
+        std::fs::remove_file(&place).map_err(failed("remove", &place))?;
+        Ok(true)
+    }
+
     /// The place for a version whose author has not seen the one that landed before. `None` for any other.
     pub(super) fn place_of_rival(
         &self,
@@ -105,6 +125,10 @@ impl Landing {
         }
         Ok(Some(place))
     }
+}
+
+pub(super) fn is_being_written(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| has_writer(&file) == Some(true))
 }
 
 impl State {

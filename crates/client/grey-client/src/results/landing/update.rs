@@ -50,7 +50,7 @@ impl Landing {
     }
 
     /// The facts about a path that passes through no symlink.
-    fn facts(&self, path: &Path) -> Option<Metadata> {
+    pub(super) fn facts(&self, path: &Path) -> Option<Metadata> {
         let facts = |path: &Path| self.top.join(path).symlink_metadata().ok();
         let mut above = path.ancestors().skip(1).filter(|above| !above.as_os_str().is_empty());
         facts(path).filter(|_| above.all(|above| facts(above).is_some_and(|facts| facts.is_dir())))
