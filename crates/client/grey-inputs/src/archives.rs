@@ -33,7 +33,7 @@ impl Listing {
     }
 
     fn add_all(&mut self, below: &Path, depth: usize) -> Result<(), Error> {
-        let directory = self.directory.join(below);
+        let directory = PathBuf::from_iter(self.directory.join(below).components());
         if depth == 0 {
             return Err(Error::failed(format!(
                 "{} lies deeper than {MAX_DEPTH} directories",

@@ -19,7 +19,7 @@ class Following:
 
     def __init__(self, function: Function) -> None:
         self.function = function
-        """That of the present batch, with the files that the process has for it."""
+        """The function of the present batch, with the files that the process has for it."""
         self._before = function
         self._count = 0
         self._earlier: list[weakref.ref[Snapshot]] = []

@@ -1,4 +1,4 @@
-"""Finds the variables of the environment that the code of calls names. That code is their command."""
+"""Finds the variables of the environment that the code of calls names, which stands for their command."""
 
 from __future__ import annotations
 

@@ -53,7 +53,7 @@ pub struct Request {
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Interpreter {
-    /// That of the program, whose machine has the cluster.
+    /// The one of the program, whose machine has the cluster.
     Own,
     /// The program has named one on the workers.
     Named,
