@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import keyword
 import re
 from pathlib import Path
 from typing import Any
@@ -10,13 +11,26 @@ from typing import Any
 SOURCE = Path(__file__).parent.parent / "python/src/grey"
 REFERENCE = "#/components/schemas/"
 # Writes whose repetition has no further effect.
-REPEATABLE = re.compile(r"(set_(?!schedule|trust_policy)|(un)?cordon_|pause_|resume_|suspend_|simulate_).*")
+REPEATABLE = re.compile(
+    r"(set_(?!schedule|trust_policy)|(un)?cordon_|pause_|resume_|suspend_|simulate_|cancel_(job|task)$).*"
+    r"|delete_job_content|revoke_token"
+)
+# Frequent operations have shorter names.
+NAMES = {
+    "delete_job_content": "delete_content",
+    "explain_task": "explain",
+    "get_cluster": "cluster",
+    "get_cluster_root": "cluster_root",
+    "get_fairness": "fairness",
+    "get_task_result": "result",
+    "get_usage": "usage",
+}
 # Their `tenant` names an owner, so the client's own is the default. Elsewhere it is a filter.
 OF_OWN_TENANT = re.compile(r"/v1/schedules\b.*")
 OWN_JOB = """        if self.tenant and not body["job"].get("tenant"):
             body = {**body, "job": {**body["job"], "tenant": self.tenant}}
 """
-HEAD = '''"""Operations of the HTTP API, mostly for operators. `clients/generate` writes this file."""
+HEAD = '''"""The plain operations of the HTTP API. `clients/generate` writes this file."""
 
 from __future__ import annotations
 
@@ -95,6 +109,11 @@ def schemas(document: dict[str, Any]) -> set[str]:
     return {name for name in found if name}
 
 
+def argument_name(name: str) -> str:
+    """The name of a parameter in Python."""
+    return f"{name}_" if keyword.iskeyword(name) else name
+
+
 def method_text(method: str, path: str, operation: dict[str, Any]) -> str:
     """The text of a method."""
     parameters = operation.get("parameters", [])
@@ -107,10 +126,10 @@ def method_text(method: str, path: str, operation: dict[str, Any]) -> str:
     queries = {one["name"]: kinds.get(one["schema"].get("type"), "str") for one in parameters if one["in"] == "query"}
     arguments = ["self", *(f"{name}: str" for name in names), *([f"body: {body}"] if body else [])]
     arguments += ["*"] if queries else []
-    arguments += [f"{name.replace('from', 'from_')}: {kind} | None = None" for name, kind in queries.items()]
+    arguments += [f"{argument_name(name)}: {kind} | None = None" for name, kind in queries.items()]
     target = re.sub(r"\{([^}]*)\}", r"{quote(\1, safe='')}", path)
     given = [f'"{method}"', f'f"{target}"' if names else f'"{path}"']
-    values = {name: name.replace("from", "from_") for name in queries}
+    values = {name: argument_name(name) for name in queries}
     if "tenant" in values and OF_OWN_TENANT.fullmatch(path):
         values["tenant"] = "tenant or self.tenant"
     if values:
@@ -119,8 +138,9 @@ def method_text(method: str, path: str, operation: dict[str, Any]) -> str:
     given += ["repeatable=True"] if REPEATABLE.fullmatch(operation["operationId"]) else []
     summary, _, rest = operation["summary"].partition(". ")
     more = f"\n\n        {rest}.\n        " if rest else ""
+    name = NAMES.get(operation["operationId"], operation["operationId"])
     return (
-        f"    def {operation['operationId']}({', '.join(arguments)}) -> {returned}:\n"
+        f"    def {name}({', '.join(arguments)}) -> {returned}:\n"
         f'        """{summary}.{more}"""\n'
         f"{OWN_JOB if body == 'ScheduleRequest' else ''}"
         f'        return cast("{returned}", self.request({", ".join(given)}))\n'

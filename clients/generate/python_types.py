@@ -10,27 +10,20 @@ import operations
 # The schemas that the client's methods name. Those that they refer to follow.
 ROOTS = [
     "BlobCreated",
-    "CancelResponse",
-    "ClusterStatus",
-    "ContentDeleted",
     "EndedTasks",
     "EventMessage",
     "ExecutionProof",
-    "FairnessReport",
     "JobCreated",
     "JobList",
     "JobRequest",
     "Problem",
     "QuotaLimits",
-    "RootFile",
-    "TaskExplanation",
     "TaskList",
     "TaskVerification",
     "TenantList",
     "TimeoutChanged",
     "TokenCreated",
     "TokenList",
-    "UsageReport",
 ]
 PLAIN = {"string": "str", "integer": "int", "number": "float", "boolean": "bool", "object": "dict[str, Any]"}
 REFERENCE = "#/components/schemas/"

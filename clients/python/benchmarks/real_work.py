@@ -30,9 +30,8 @@ MODEL = "Xenova/all-MiniLM-L6-v2"
 @contextlib.contextmanager
 def on_grey(figures, **given):
     """An executor on a temporary local cluster. Notes how much the cluster has stored."""
-    from grey.local import find_binary
-
     import grey
+    from grey.binary import find_binary
 
     with tempfile.TemporaryDirectory() as directory, grey.Client(data_dir=Path(directory, "data")) as client:
         try:

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 import grey
+from grey import sidecar
 from grey.binary import find_binary
 
 VARIABLES = ("GREY_ADDR", "GREY_TOKEN", "GREY_CA", "GREY_CONTEXT", "GREY_DATA", "GREY_TENANT", "GREY_TASK_CONTEXT")
@@ -33,6 +34,9 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     os.environ["XDG_DATA_HOME"] = str(directory / "data")
     os.environ["XDG_CONFIG_HOME"] = str(directory / "config")
     os.environ["XDG_CACHE_HOME"] = str(directory / "cache")
+    # Options in the parameters of tests have started it with the caller's directories.
+    sidecar.current.end()
+    sidecar.current.sidecar = sidecar.current.directory = None
     # Some tests keep calls waiting by a label that the worker lacks.
     os.environ["GREY_QUEUE_UNPLACEABLE"] = "1"
     # Tests share files with their tasks, and must pass without root or user namespaces.

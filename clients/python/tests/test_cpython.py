@@ -11,9 +11,9 @@ from pathlib import Path
 import cloudpickle
 import pytest
 from conftest import require
-from grey.local import find_binary
 
 import grey
+from grey.binary import find_binary
 
 # The suite works only with the version of Python that it came with, which need not be the one that runs this file.
 SYSTEM_PYTHON = "/usr/bin/python3"

@@ -15,6 +15,7 @@ import pytest
 from conftest import founded, run
 
 import grey
+from grey.binary import find_binary
 
 ROOT = Path(__file__).parents[3]
 IS_THOROUGH = os.environ.get("GREY_TEST_THOROUGH") == "1"
@@ -46,6 +47,7 @@ def python_with_only_numpy(directory):
         for source in Path(find_spec(name).origin).parents[1].glob(f"{name}*"):
             shutil.copytree(source, packages / source.name, ignore=shutil.ignore_patterns("tests"))
     shutil.copytree(Path(grey.__file__).parent, packages / "grey")
+    (directory / "bin/grey").symlink_to(find_binary())
     return directory / "bin/python"
 
 

@@ -15,7 +15,7 @@ def test_incomplete_result_warns_each_time_and_unnamed_files_once(client, caplog
         for command in [unnamed, lacking] * 2:
             executor.submit(os.system, command).result()
     assert caplog.text.count("scratch") == 1
-    assert caplog.text.count("left out: ") == 2
+    assert caplog.text.count("left other, but a result cannot have a pipe") == 2
 
 
 @pytest.mark.parametrize(("kind", "expected"), [("remark", False), ("files_left_out", True), ("later", True)])

@@ -166,7 +166,6 @@ def test_failed_call_saves_its_files_with_a_warning(client, tmp_path, said, fail
 @pytest.mark.parametrize(
     ("task", "pattern", "words"),
     [
-        ("mkfifo a", "**", "left a, but a result cannot have a pipe"),
         ("rm sent", "**", "removed sent only on its worker"),
         ("touch a", "b", "wrote a, which `outputs` does not match"),
     ],

@@ -50,7 +50,7 @@ def mode(request, monkeypatch):
     is_on_loopback = request.param == "loopback"
     monkeypatch.setattr(sidecar, "IS_ON_LOOPBACK", is_on_loopback)
     kill_sidecar()
-    yield f"import grey\ngrey.sidecar.IS_ON_LOOPBACK = {is_on_loopback}\n"
+    yield f"import grey.sidecar\ngrey.sidecar.IS_ON_LOOPBACK = {is_on_loopback}\n"
     kill_sidecar()
 
 
@@ -419,7 +419,7 @@ def test_sidecar_on_loopback_answers_nobody_without_its_key(monkeypatch, server)
 def test_package_works_without_the_modules_and_names_of_unix(server):
     server.answers = [ANSWER] * 2
     code = """
-        import asyncio, grey
+        import asyncio, grey.sidecar
 
         print(grey.sidecar.IS_ON_LOOPBACK, grey.Options(cpu=1).cpu, grey.Client(sys.argv[1]).cluster())
         # The event loop of this system needs it.

@@ -345,10 +345,6 @@ class AsyncClient:
         """
         return await self._run(self.client.ended_tasks, tasks, wait=wait, with_content=with_content)
 
-    async def explain(self, task: str) -> TaskExplanation:
-        """Why a task waits, and for how long."""
-        return await self._run(self.client.explain, task)
-
     def events(self, job: str | None = None, *, after: str | None = None) -> AsyncIterator[EventMessage]:
         """Follow the events of a job until it finishes, or those of all jobs forever. Reconnects when necessary.
 
@@ -356,10 +352,6 @@ class AsyncClient:
         Without `after`, events begin when you start to iterate, so a finished job has none. Use `wait_job` for that.
         """
         return self._iterate(self.client.events, job, after=after)
-
-    async def result(self, task: str, *, attempt: int | None = None) -> TaskResult:
-        """The result of a task's latest or given attempt."""
-        return await self._run(self.client.result, task, attempt=attempt)
 
     async def logs(self, task: str, stream: Stream = "stdout", *, offset: int = 0, attempt: int | None = None) -> bytes:
         """Return the output of a task so far."""
@@ -393,10 +385,6 @@ class AsyncClient:
         """The signed proof of an execution. Save it as JSON to check it with `grey verify`."""
         return await self._run(self.client.proof, task, attempt=attempt)
 
-    async def cluster_root(self) -> RootFile:
-        """The root file that verifiers of proofs need."""
-        return await self._run(self.client.cluster_root)
-
     async def verify(self, task: str, *, workers: int = 1) -> TaskVerification:
         """Run a finished task again on other workers, to compare the results."""
         return await self._run(self.client.verify, task, workers=workers)
@@ -412,14 +400,6 @@ class AsyncClient:
         """
         return await self._run(self.client.exec, task, command, stdin=stdin)
 
-    async def cancel_job(self, job: str) -> CancelResponse:
-        """Cancel the tasks of a job that have not finished."""
-        return await self._run(self.client.cancel_job, job)
-
-    async def cancel_task(self, task: str) -> CancelResponse:
-        """Cancel a task, even if it is running."""
-        return await self._run(self.client.cancel_task, task)
-
     async def set_job_timeout(self, job: str, timeout: float) -> TimeoutChanged:
         """Change the timeout of all tasks of a job, in seconds from their start."""
         return await self._run(self.client.set_job_timeout, job, timeout)
@@ -428,38 +408,15 @@ class AsyncClient:
         """Change the timeout of a task, in seconds from its start."""
         return await self._run(self.client.set_task_timeout, task, timeout)
 
-    async def delete_content(self, job: str) -> ContentDeleted:
-        """Remove logs, output files and inputs of a finished job. Its record and proofs stay."""
-        return await self._run(self.client.delete_content, job)
-
-    async def cluster(self) -> ClusterStatus:
-        """The cluster's status."""
-        return await self._run(self.client.cluster)
-
     async def tenants(self) -> list[TenantStatus]:
         """The tenants that the token may see, with their quotas and usage."""
         return await self._run(self.client.tenants)
-
-    async def usage(
-        self,
-        *,
-        from_ms: int | None = None,
-        until_ms: int | None = None,
-        tenant: str | None = None,
-        by: str | None = None,
-    ) -> UsageReport:
-        """The usage of tenants in a period, by `day`, `submitter` or a label."""
-        return await self._run(self.client.usage, from_ms=from_ms, until_ms=until_ms, tenant=tenant, by=by)
 
     def usage_proofs(
         self, *, from_ms: int | None = None, until_ms: int | None = None, tenant: str | None = None
     ) -> AsyncIterator[dict[str, Any]]:
         """The proof of each attempt behind the usage."""
         return self._iterate(self.client.usage_proofs, from_ms=from_ms, until_ms=until_ms, tenant=tenant)
-
-    async def fairness(self, *, over_ms: int | None = None) -> FairnessReport:
-        """Return the fair shares of tenants: owed and received."""
-        return await self._run(self.client.fairness, over_ms=over_ms)
 
     async def metrics(self) -> str:
         """Metrics of the tenants that the token may see, for Prometheus."""
@@ -495,10 +452,6 @@ class AsyncClient:
         The token is a new person, unless `same_as` names a token or a job of an existing one.
         """
         return await self._run(self.client.create_token, name, role, tenant=tenant, valid_ms=valid_ms, same_as=same_as)
-
-    async def revoke_token(self, token: str) -> TokenStatus:
-        """Revoke a token by the first digits of its identity."""
-        return await self._run(self.client.revoke_token, token)
 
     async def list_audit_records(
         self,
@@ -558,6 +511,10 @@ class AsyncClient:
     async def get_capacity(self, *, tenant: str | None = None) -> Capacity:
         """List the workers that a tenant can use."""
         return await self._run(self.client.get_capacity, tenant=tenant)
+
+    async def cluster(self, *, stale: bool | None = None) -> ClusterStatus:
+        """Get the cluster's status as the leader sees it."""
+        return await self._run(self.client.cluster, stale=stale)
 
     async def certify_issuing_key(self, body: IssuingKeyCertified) -> IssuingKeyStatus:
         """Make the next issuing key current, with its certificate by the root key."""
@@ -664,6 +621,10 @@ class AsyncClient:
         """
         return await self._run(self.client.set_retention, body)
 
+    async def cluster_root(self) -> RootFile:
+        """Get the root file for verifiers."""
+        return await self._run(self.client.cluster_root)
+
     async def get_sampling(self) -> SamplingStatus:
         """Get the state of sampling, which runs some tasks again to check their workers."""
         return await self._run(self.client.get_sampling)
@@ -708,6 +669,10 @@ class AsyncClient:
         """Serve a local cluster's web page on the loopback interface, and get its URL and token."""
         return await self._run(self.client.open_web_page)
 
+    async def fairness(self, *, over_ms: int | None = None) -> FairnessReport:
+        """Get the fair shares of all tenants, and what they were owed and got."""
+        return await self._run(self.client.fairness, over_ms=over_ms)
+
     async def get_identity(self) -> Identity:
         """Get the name, role and tenant of the request's token."""
         return await self._run(self.client.get_identity)
@@ -723,6 +688,17 @@ class AsyncClient:
     async def get_job_cache(self, job: str) -> JobCache:
         """Find the results of a job that were not cached, and cache hits whose reads were never watched."""
         return await self._run(self.client.get_job_cache, job)
+
+    async def cancel_job(self, job: str) -> CancelResponse:
+        """Cancel the remaining tasks of a job."""
+        return await self._run(self.client.cancel_job, job)
+
+    async def delete_content(self, job: str) -> ContentDeleted:
+        """Delete the logs, output files and inputs of a finished job.
+
+        Its record, hashes and proofs remain.
+        """
+        return await self._run(self.client.delete_content, job)
 
     async def list_contradictions(
         self, job: str, *, from_: str | None = None, last: str | None = None, limit: int | None = None
@@ -939,9 +915,17 @@ class AsyncClient:
         """List the outputs of a task, and keep them and its logs as blobs."""
         return await self._run(self.client.keep_outputs_as_blobs, task)
 
+    async def cancel_task(self, task: str) -> CancelResponse:
+        """Cancel a task."""
+        return await self._run(self.client.cancel_task, task)
+
     async def get_task_exec_key(self, task: str, *, attempt: int | None = None) -> ExecutionKey:
         """Get the execution key of an attempt and its secret salt, to show what a proof is about."""
         return await self._run(self.client.get_task_exec_key, task, attempt=attempt)
+
+    async def explain(self, task: str) -> TaskExplanation:
+        """Explain why a task waits, how many tasks are ahead of it, and the expected wait."""
+        return await self._run(self.client.explain, task)
 
     async def interrupt_task(self, task: str) -> CancelResponse:
         """Cancel a task as Ctrl-C does.
@@ -967,6 +951,10 @@ class AsyncClient:
     async def requeue_task(self, task: str) -> TaskStatus:
         """Stop a running task, and return it to the queue."""
         return await self._run(self.client.requeue_task, task)
+
+    async def result(self, task: str, *, attempt: int | None = None) -> TaskResult:
+        """Get the result of an attempt."""
+        return await self._run(self.client.result, task, attempt=attempt)
 
     async def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
         """Get the resource usage of a running or finished attempt over time."""
@@ -1058,6 +1046,21 @@ class AsyncClient:
     async def set_tenant_user(self, tenant: str, body: TenantUserRequest) -> TenantStatus:
         """Choose the Unix user of a tenant's tasks at the isolation level `full`."""
         return await self._run(self.client.set_tenant_user, tenant, body)
+
+    async def revoke_token(self, token: str) -> TokenStatus:
+        """Revoke a token."""
+        return await self._run(self.client.revoke_token, token)
+
+    async def usage(
+        self,
+        *,
+        from_ms: int | None = None,
+        until_ms: int | None = None,
+        tenant: str | None = None,
+        by: str | None = None,
+    ) -> UsageReport:
+        """Get the usage of tenants: CPU time, memory, output, tasks, waiting time and cost."""
+        return await self._run(self.client.usage, from_ms=from_ms, until_ms=until_ms, tenant=tenant, by=by)
 
     async def list_users(self) -> UserMappingList:
         """List the Unix users of people, with their tokens and logins."""

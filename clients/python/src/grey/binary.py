@@ -27,8 +27,12 @@ def find_binary() -> Path:
     """The binary that GREY_BIN names, or else the one of the package's wheel, or else the one in PATH."""
     if named := os.environ.get("GREY_BIN"):
         return Path(named).absolute()
-    # `pip install --target` puts it beside the package.
-    directories = [Path(__file__).parents[1] / "bin", sysconfig.get_path("scripts")]
+    # A program of another environment can import the package, so its place counts first. Its installation has `bin`
+    # beside `lib/python3.x/site-packages`, or with `pip install --target` beside the package.
+    packages = Path(__file__).parents[1]
+    directories: list[Path | str] = [packages / "bin"]
+    directories += [prefix / "bin" for prefix in packages.parents[2:3] if packages.name == "site-packages"]
+    directories += [sysconfig.get_path("scripts")]
     directories += [sysconfig.get_path("scripts", sysconfig.get_preferred_scheme("user")), *os.get_exec_path()]
     if found := shutil.which("grey", path=os.pathsep.join(map(str, directories))):
         return Path(found).absolute()

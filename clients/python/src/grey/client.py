@@ -13,7 +13,6 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Mapping
-from http import HTTPStatus
 from os import PathLike
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, cast
@@ -34,26 +33,18 @@ if TYPE_CHECKING:
     from .sidecar import Response
     from .types import (
         BlobCreated,
-        CancelResponse,
-        ClusterStatus,
-        ContentDeleted,
         EndedTasks,
         EventMessage,
         ExecutionProof,
-        FairnessReport,
         JobCreated,
         JobStatus,
-        RootFile,
-        TaskExplanation,
         TaskRequest,
-        TaskResult,
         TaskStatus,
         TaskVerification,
         TenantStatus,
         TimeoutChanged,
         TokenCreated,
         TokenStatus,
-        UsageReport,
     )
 
 Stream = Literal["stdout", "stderr"]
@@ -320,44 +311,28 @@ class Client(Operations):
         ended = self._transport.json("POST", "/v1/tasks/ended", query=waiting(wait), json_body=body, repeatable=True)
         return cast("EndedTasks", ended)
 
-    def explain(self, task: str) -> TaskExplanation:
-        """Why a task waits, and for how long."""
-        return cast("TaskExplanation", self.request("GET", f"/v1/tasks/{task}/explain"))
-
     def events(self, job: str | None = None, *, after: str | None = None) -> Iterator[EventMessage]:
         """Follow the events of a job until it finishes, or those of all jobs forever. Reconnects when necessary.
 
         Each event has its `id`. Pass it as `after` to continue later. The kind `lagged` marks missing events.
         Without `after`, events begin when you start to iterate, so a finished job has none. Use `wait_job` for that.
         """
-        path = f"/v1/jobs/{job}/events" if job else "/v1/events"
-        was_open = has_ended = False
-        while not has_ended:
-            response = self._transport.request(
-                "GET", path, headers={"Last-Event-ID": after} if after else {}, patient=True
-            )
-            if was_open and not after and not job:
-                # The stream broke before its first event, so the server cannot know where to continue.
-                yield cast("EventMessage", {"kind": "lagged", "missed": None, "id": ""})
-            has_ended, was_open = response.answer["status"] == HTTPStatus.NO_CONTENT, True
-            with contextlib.suppress(BrokenConnectionError), contextlib.closing(response):
-                for kind, identity, data in server_sent(response):
-                    is_continued, after = bool(after), identity or after
+        while True:
+            request = {"call": "events", "job": job, "after": after, "was_reached": self._transport.was_reached}
+            response = self._transport.call(request, whole=False)
+            with contextlib.suppress(sidecar.SidecarLostError), contextlib.closing(response):
+                for kind, identity, data in map(json.loads, response.pieces()):
                     if kind != "job":
                         yield cast("EventMessage", {"kind": kind, **data, "id": identity})
-                    elif is_continued:  # It has the job's status, and no event.
+                    elif after:  # The server sends the job's status in place of events that it has lost.
                         yield cast("EventMessage", {"kind": "lagged", "job": job, "missed": None, "id": identity})
-                    has_ended = has_ended or (kind == "job" and bool(data.get("ended")))
-                    if kind == "job_ended" and job:
-                        return
-            # A server that stops closes its streams without an error.
-            time.sleep(0 if has_ended else RECONNECT_WAIT)
+                    after = identity or after
+                return
+            if not after and not job:
+                # The sidecar was lost before the first event, so the server cannot know where to continue.
+                yield cast("EventMessage", {"kind": "lagged", "missed": None, "id": ""})
 
     # Results
-
-    def result(self, task: str, *, attempt: int | None = None) -> TaskResult:
-        """The result of a task's latest or given attempt."""
-        return cast("TaskResult", self.request("GET", f"/v1/tasks/{task}/result", query={"attempt": attempt}))
 
     def logs(self, task: str, stream: Stream = "stdout", *, offset: int = 0, attempt: int | None = None) -> bytes:
         """Return the output of a task so far."""
@@ -435,10 +410,6 @@ class Client(Operations):
         """The signed proof of an execution. Save it as JSON to check it with `grey verify`."""
         return cast("ExecutionProof", self.request("GET", f"/v1/tasks/{task}/proof", query={"attempt": attempt}))
 
-    def cluster_root(self) -> RootFile:
-        """The root file that verifiers of proofs need."""
-        return cast("RootFile", self.request("GET", "/v1/cluster/root"))
-
     def verify(self, task: str, *, workers: int = 1) -> TaskVerification:
         """Run a finished task again on other workers, to compare the results."""
         path = f"/v1/tasks/{task}/verify"
@@ -464,14 +435,6 @@ class Client(Operations):
 
     # Changes
 
-    def cancel_job(self, job: str) -> CancelResponse:
-        """Cancel the tasks of a job that have not finished."""
-        return cast("CancelResponse", self._transport.json("POST", f"/v1/jobs/{job}/cancel", repeatable=True))
-
-    def cancel_task(self, task: str) -> CancelResponse:
-        """Cancel a task, even if it is running."""
-        return cast("CancelResponse", self._transport.json("POST", f"/v1/tasks/{task}/cancel", repeatable=True))
-
     def set_job_timeout(self, job: str, timeout: float) -> TimeoutChanged:
         """Change the timeout of all tasks of a job, in seconds from their start."""
         return self._set_timeout(f"/v1/jobs/{job}/timeout", timeout)
@@ -484,31 +447,11 @@ class Client(Operations):
         body = {"timeout_ms": round(1000 * timeout)}
         return cast("TimeoutChanged", self._transport.json("POST", path, json_body=body, repeatable=True))
 
-    def delete_content(self, job: str) -> ContentDeleted:
-        """Remove logs, output files and inputs of a finished job. Its record and proofs stay."""
-        return cast("ContentDeleted", self._transport.json("DELETE", f"/v1/jobs/{job}/content", repeatable=True))
-
     # Cluster, tenants and tokens
-
-    def cluster(self) -> ClusterStatus:
-        """The cluster's status."""
-        return cast("ClusterStatus", self.request("GET", "/v1/cluster"))
 
     def tenants(self) -> list[TenantStatus]:
         """The tenants that the token may see, with their quotas and usage."""
         return cast("list[TenantStatus]", self.request("GET", "/v1/tenants")["tenants"])
-
-    def usage(
-        self,
-        *,
-        from_ms: int | None = None,
-        until_ms: int | None = None,
-        tenant: str | None = None,
-        by: str | None = None,
-    ) -> UsageReport:
-        """The usage of tenants in a period, by `day`, `submitter` or a label."""
-        query = {"from_ms": from_ms, "until_ms": until_ms, "tenant": tenant, "by": by}
-        return cast("UsageReport", self.request("GET", "/v1/usage", query=query))
 
     def usage_proofs(
         self, *, from_ms: int | None = None, until_ms: int | None = None, tenant: str | None = None
@@ -516,10 +459,6 @@ class Client(Operations):
         """The proof of each attempt behind the usage."""
         query = {"from_ms": from_ms, "until_ms": until_ms, "tenant": tenant}
         return self._all_parts("/v1/usage/proofs", query)
-
-    def fairness(self, *, over_ms: int | None = None) -> FairnessReport:
-        """Return the fair shares of tenants: owed and received."""
-        return cast("FairnessReport", self.request("GET", "/v1/fairness", query={"over_ms": over_ms}))
 
     def metrics(self) -> str:
         """Metrics of the tenants that the token may see, for Prometheus."""
@@ -592,10 +531,6 @@ class Client(Operations):
         body = {name: value for name, value in options.items() if value is not None}
         return cast("TokenCreated", self.request("POST", "/v1/tokens", json=body))
 
-    def revoke_token(self, token: str) -> TokenStatus:
-        """Revoke a token by the first digits of its identity."""
-        return cast("TokenStatus", self._transport.json("DELETE", f"/v1/tokens/{token}", repeatable=True))
-
 
 def idempotency(key: str | None) -> dict[str, str]:
     """The header of an idempotency key."""
@@ -643,24 +578,3 @@ def downloaded(download: Callable[[], Saved]) -> Saved:
         with contextlib.suppress(BrokenConnectionError):
             return download()
     return download()
-
-
-def lines(response: Response) -> Iterator[bytes]:
-    """The lines of a body, without their ends."""
-    rest = b""
-    for piece in response.pieces():
-        *complete, rest = (rest + piece).split(b"\n")
-        yield from complete
-    if rest:
-        yield rest
-
-
-def server_sent(response: Response) -> Iterator[tuple[str, str, dict[str, Any]]]:
-    """The kind, identity and data of server-sent events."""
-    fields: dict[str, str] = {}
-    for line in lines(response):
-        if found := re.match(r"(event|id|data): ?(.*)", line.decode().rstrip("\r")):
-            fields[found[1]] = found[2]
-        elif not line.strip() and "data" in fields:
-            yield fields.get("event", ""), fields.get("id", ""), json.loads(fields["data"])
-            fields = {}

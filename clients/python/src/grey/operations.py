@@ -1,4 +1,4 @@
-"""Operations of the HTTP API, mostly for operators. `clients/generate` writes this file."""
+"""The plain operations of the HTTP API. `clients/generate` writes this file."""
 
 from __future__ import annotations
 
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
         Capacity,
         ClockStatus,
         ClusterLoad,
+        ClusterStatus,
+        ContentDeleted,
         ContradictionList,
         DemandList,
         DisconnectSetting,
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
         EnteringSetting,
         EnvironmentList,
         ExecutionKey,
+        FairnessReport,
         FeatureLevelRaised,
         Identity,
         IssuingKeyAsked,
@@ -70,6 +73,7 @@ if TYPE_CHECKING:
         QuotaRequest,
         ReputationList,
         RetentionTimes,
+        RootFile,
         RootLoginRequest,
         SamplingRequest,
         SamplingStatus,
@@ -84,9 +88,11 @@ if TYPE_CHECKING:
         SignedResultList,
         StorageCheck,
         StorageCheckRequest,
+        TaskExplanation,
         TaskList,
         TaskProvenance,
         TaskReads,
+        TaskResult,
         TaskStatus,
         TaskUsage,
         TenantAliases,
@@ -94,12 +100,14 @@ if TYPE_CHECKING:
         TenantStatus,
         TenantUserRequest,
         TokenCreated,
+        TokenStatus,
         TransferRequest,
         TrustPolicyChange,
         TrustPolicyStatus,
         UnprovedRequest,
         UnprovedResult,
         UploadsDeleted,
+        UsageReport,
         UserMapping,
         UserMappingList,
         UserMappingRequest,
@@ -214,6 +222,10 @@ class Operations:
         """List the workers that a tenant can use."""
         return cast("Capacity", self.request("GET", "/v1/capacity", query={"tenant": tenant}))
 
+    def cluster(self, *, stale: bool | None = None) -> ClusterStatus:
+        """Get the cluster's status as the leader sees it."""
+        return cast("ClusterStatus", self.request("GET", "/v1/cluster", query={"stale": stale}))
+
     def certify_issuing_key(self, body: IssuingKeyCertified) -> IssuingKeyStatus:
         """Make the next issuing key current, with its certificate by the root key."""
         return cast("IssuingKeyStatus", self.request("POST", "/v1/cluster/authority", json=body))
@@ -322,6 +334,10 @@ class Operations:
         """
         return cast("RetentionTimes", self.request("POST", "/v1/cluster/retention", json=body, repeatable=True))
 
+    def cluster_root(self) -> RootFile:
+        """Get the root file for verifiers."""
+        return cast("RootFile", self.request("GET", "/v1/cluster/root"))
+
     def get_sampling(self) -> SamplingStatus:
         """Get the state of sampling, which runs some tasks again to check their workers."""
         return cast("SamplingStatus", self.request("GET", "/v1/cluster/sampling"))
@@ -366,6 +382,10 @@ class Operations:
         """Serve a local cluster's web page on the loopback interface, and get its URL and token."""
         return cast("WebPage", self.request("POST", "/v1/cluster/web"))
 
+    def fairness(self, *, over_ms: int | None = None) -> FairnessReport:
+        """Get the fair shares of all tenants, and what they were owed and got."""
+        return cast("FairnessReport", self.request("GET", "/v1/fairness", query={"over_ms": over_ms}))
+
     def get_identity(self) -> Identity:
         """Get the name, role and tenant of the request's token."""
         return cast("Identity", self.request("GET", "/v1/identity"))
@@ -388,6 +408,19 @@ class Operations:
     def get_job_cache(self, job: str) -> JobCache:
         """Find the results of a job that were not cached, and cache hits whose reads were never watched."""
         return cast("JobCache", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/cache"))
+
+    def cancel_job(self, job: str) -> CancelResponse:
+        """Cancel the remaining tasks of a job."""
+        return cast("CancelResponse", self.request("POST", f"/v1/jobs/{quote(job, safe='')}/cancel", repeatable=True))
+
+    def delete_content(self, job: str) -> ContentDeleted:
+        """Delete the logs, output files and inputs of a finished job.
+
+        Its record, hashes and proofs remain.
+        """
+        return cast(
+            "ContentDeleted", self.request("DELETE", f"/v1/jobs/{quote(job, safe='')}/content", repeatable=True)
+        )
 
     def list_contradictions(
         self, job: str, *, from_: str | None = None, last: str | None = None, limit: int | None = None
@@ -649,12 +682,20 @@ class Operations:
         """List the outputs of a task, and keep them and its logs as blobs."""
         return cast("OutputBlobs", self.request("POST", f"/v1/tasks/{quote(task, safe='')}/blobs"))
 
+    def cancel_task(self, task: str) -> CancelResponse:
+        """Cancel a task."""
+        return cast("CancelResponse", self.request("POST", f"/v1/tasks/{quote(task, safe='')}/cancel", repeatable=True))
+
     def get_task_exec_key(self, task: str, *, attempt: int | None = None) -> ExecutionKey:
         """Get the execution key of an attempt and its secret salt, to show what a proof is about."""
         return cast(
             "ExecutionKey",
             self.request("GET", f"/v1/tasks/{quote(task, safe='')}/exec-key", query={"attempt": attempt}),
         )
+
+    def explain(self, task: str) -> TaskExplanation:
+        """Explain why a task waits, how many tasks are ahead of it, and the expected wait."""
+        return cast("TaskExplanation", self.request("GET", f"/v1/tasks/{quote(task, safe='')}/explain"))
 
     def interrupt_task(self, task: str) -> CancelResponse:
         """Cancel a task as Ctrl-C does.
@@ -687,6 +728,12 @@ class Operations:
     def requeue_task(self, task: str) -> TaskStatus:
         """Stop a running task, and return it to the queue."""
         return cast("TaskStatus", self.request("POST", f"/v1/tasks/{quote(task, safe='')}/requeue"))
+
+    def result(self, task: str, *, attempt: int | None = None) -> TaskResult:
+        """Get the result of an attempt."""
+        return cast(
+            "TaskResult", self.request("GET", f"/v1/tasks/{quote(task, safe='')}/result", query={"attempt": attempt})
+        )
 
     def get_task_usage(self, task: str, *, attempt: int | None = None) -> TaskUsage:
         """Get the resource usage of a running or finished attempt over time."""
@@ -827,6 +874,26 @@ class Operations:
         return cast(
             "TenantStatus",
             self.request("POST", f"/v1/tenants/{quote(tenant, safe='')}/user", json=body, repeatable=True),
+        )
+
+    def revoke_token(self, token: str) -> TokenStatus:
+        """Revoke a token."""
+        return cast("TokenStatus", self.request("DELETE", f"/v1/tokens/{quote(token, safe='')}", repeatable=True))
+
+    def usage(
+        self,
+        *,
+        from_ms: int | None = None,
+        until_ms: int | None = None,
+        tenant: str | None = None,
+        by: str | None = None,
+    ) -> UsageReport:
+        """Get the usage of tenants: CPU time, memory, output, tasks, waiting time and cost."""
+        return cast(
+            "UsageReport",
+            self.request(
+                "GET", "/v1/usage", query={"from_ms": from_ms, "until_ms": until_ms, "tenant": tenant, "by": by}
+            ),
         )
 
     def list_users(self) -> UserMappingList:

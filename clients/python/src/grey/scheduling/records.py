@@ -121,7 +121,7 @@ class RecordReader:
             logger = logging.getLogger(data["name"])
             if logger.isEnabledFor(data["levelno"]):
                 logger.handle(logging.makeLogRecord(data))
-        elif kind == WARNING and self._state.is_first_warning(data[1], data[0]):
+        elif kind == WARNING and (data[1] is None or self._state.is_first_warning(data[1], data[0])):
             LOGGER.warning("`%s` %s", data[0], data[2])
         elif kind == SPENT:
             self.retimed, self.needs_copies = data

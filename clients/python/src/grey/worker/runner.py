@@ -158,7 +158,9 @@ class Runner:
         """The names of the written files that the client wants. It hears of those that it loses."""
         kept, others = self.returning.select(traces.written)
         for path in [path for path in kept if not has_entry(traces.written[path])]:
-            self.warn(function, "special", f"left {kept.pop(path)}, but a result cannot have a pipe or a socket")
+            # Without a subject, each incomplete result gets its own warning.
+            text = f"left {kept.pop(path)}, but a result cannot have a pipe or a socket"
+            self.journal.note(WARNING, (function.name, None, text))
         # Libraries keep their caches under hidden names.
         visible = [name for name in others if not name.startswith(".")]
         unmatched = [name for name in visible if not os.path.isdir(f"{WORK}/{name}")]  # noqa: PTH112

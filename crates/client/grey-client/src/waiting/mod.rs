@@ -1,6 +1,7 @@
 //! Waits for tasks and jobs, and says why they make no progress.
 
 pub mod bars;
+pub mod events;
 pub mod job;
 pub mod logs;
 pub mod task;

@@ -36,6 +36,7 @@ enum Call {
     Request(relay::Request),
     Exchange(relay::Exchange),
     Follow(relay::Follow),
+    Events(relay::Events),
     Upload(transfers::Upload),
     Download(transfers::Download),
     Check(watch::Check),
@@ -125,6 +126,7 @@ async fn answer(sidecar: &Arc<Sidecar>, call: Call, body: Vec<u8>, reply: &mut R
         }
         Call::Request(request) => relay::request(sidecar, request, body.into(), reply).await?,
         Call::Follow(follow) => relay::follow(sidecar, follow, reply).await?,
+        Call::Events(events) => relay::events(sidecar, events, reply).await?,
         Call::Download(download) => reply.answer(&transfers::download(sidecar, download).await?),
         Call::Check(check) => reply.answer(&watch::check(sidecar, check).await?),
         Call::Save(save) => saving::save(sidecar, save, body, reply).await?,

@@ -5,6 +5,7 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use grey_api::{Body, RelayedRequest, StreamName};
 use grey_client::connection::retry::await_cluster;
+use grey_client::waiting::events::{Event, EventFollower, Heard};
 use grey_client::waiting::logs::{LogEvent, LogFollower};
 use serde::Deserialize;
 use serde_json::json;
@@ -59,7 +60,7 @@ pub(super) async fn request(
 }
 
 async fn stream(mut response: Body, reply: &mut Reply) -> Result<(), Failure> {
-    reply.answer(&json!({ "status": response.status(), "link": response.header("link") }));
+    reply.answer(&json!({ "link": response.header("link") }));
     reply.flush().await?;
     while let Some(piece) = response.next().await? {
         reply.data(&piece);
@@ -98,6 +99,32 @@ pub(super) async fn follow(sidecar: &Sidecar, follow: Follow, reply: &mut Reply)
         reply.flush().await?;
         event = follower.next().await?;
     }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Events {
+    route: Route,
+    job: Option<String>,
+    after: Option<String>,
+    /// Whether the cluster has answered this program before.
+    was_reached: bool,
+}
+
+/// Sends each event as one piece of data.
+pub(super) async fn events(sidecar: &Sidecar, events: Events, reply: &mut Reply) -> Result<(), Failure> {
+    let client = sidecar.client(&events.route)?;
+    let mut follower = EventFollower::new(&client, events.job.as_deref(), events.after, events.was_reached);
+    // The answer comes when a server has accepted the stream, so that a wrong name fails before it.
+    follower.next(&Collected::default()).await?;
+    reply.answer(&json!({}));
+    reply.flush().await?;
+    while let Some(heard) = follower.next(&Collected::default()).await? {
+        if let Heard::Event(Event { kind, id, data }) = heard {
+            reply.data(json!([kind, id, data]).to_string().as_bytes());
+            reply.flush().await?;
+        }
+    }
+    Ok(())
 }
 
 /// A request whose body goes on while its response arrives. Both are plain bytes, without frames, apart from the answer.
