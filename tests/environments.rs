@@ -4,3 +4,5 @@ mod commands;
 mod layers;
 mod own_packages;
 mod packages;
+mod setup;
+mod sources;

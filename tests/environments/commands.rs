@@ -7,7 +7,7 @@ use grey_testkit::package_index::{PackageIndex, Wheel, uv};
 use grey_testkit::{finish, kill, wait_until};
 
 /// The states of the jobs that have built environments.
-fn builds(user: &Author) -> Vec<String> {
+pub fn builds(user: &Author) -> Vec<String> {
     let list: grey_api::JobList = user.home.get("/v1/jobs").unwrap();
     list.jobs.into_iter().filter(|job| job.name.starts_with("environment")).map(|job| job.state).collect()
 }

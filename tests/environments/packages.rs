@@ -142,24 +142,21 @@ fn builds_of_one_lock_give_one_layer_and_machine_settings_cause_none() {
 }
 
 #[test]
-fn settings_and_packages_that_a_build_does_not_get_are_named() {
+fn settings_that_a_build_cannot_follow_are_refused() {
     let Some(_) = uv() else { return };
     let index = PackageIndex::start();
     index.add(Wheel::new("tiny", "1.0"));
-    index.add(Wheel::new("fast", "1.0"));
     let user = Author { variables: index.variables(), ..Author::new() };
     user.write("requirements.txt", "--pre\ntiny\n");
-    let ran = user.exits(0, "uv venv; uv pip install fast tiny; grey init; UV_NO_SOURCES=1 grey run -q true");
-    for words in ["`--pre`", "settings: UV_NO_SOURCES\n", "than the task: fast 1.0 (task: none)\n"] {
-        assert!(ran.errors.contains(words), "{words}: {}", ran.errors);
-    }
+    user.says(0, "grey init; grey run -q true", "`--pre`");
+    user.says(2, "UV_NO_SOURCES=1 grey run true", "cannot get them: UV_NO_SOURCES;");
     user.says(2, "grey run --python newest true", "a version such as 3.12");
     user.says(125, "grey run --tool uv=0.0.1 true", "/simple/uv/");
     user.says(2, "UV_TORCH_BACKEND=auto grey environment build --gpu 1", "a PyTorch for CPUs");
 }
 
 #[test]
-fn init_chooses_the_standard_lock_file_which_auto_only_names() {
+fn standard_lock_file_comes_before_its_manifest() {
     let Some(_) = uv() else { return };
     let index = PackageIndex::start();
     index.add(Wheel::new("tiny", "1.0").script("tiny", "tiny:main"));
@@ -167,8 +164,7 @@ fn init_chooses_the_standard_lock_file_which_auto_only_names() {
     user.write("pyproject.toml", MANIFEST);
     user.exits(0, "uv export -o pylock.toml; rm -r uv.lock");
     index.add(Wheel::new("tiny", "2.0").script("tiny", "tiny:main"));
-    let ran = user.exits(0, "grey run --environment auto tiny");
-    assert!(ran.text == "tiny 2.0\n" && ran.errors.contains("not from pylock.toml"), "{ran:?}");
+    user.prints("grey run --environment auto tiny", "tiny 1.0\n");
     user.prints("grey init; grey run tiny", "tiny 1.0\n");
 }
 

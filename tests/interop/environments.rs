@@ -7,6 +7,7 @@ use std::process::Command;
 
 use grey_proof::Digest;
 use grey_testkit::RunsGrey;
+use grey_testkit::author::Author;
 use grey_testkit::package_index::PackageIndex;
 use grey_testkit::{Home, Ran, conda_program, missing};
 use serde_json::json;
@@ -102,29 +103,93 @@ fn pixi_brings_python_and_the_variables_of_its_activation() {
     assert_eq!(ran.text, "found True\n", "{}", ran.errors);
 }
 
-#[test]
-fn conda_file_gives_its_packages_those_of_pip_and_its_variables() {
-    let Some(_) = conda_program("python", "3.12", "python") else { return };
-    let file = "name: a\nchannels: [conda-forge, nodefaults]\nvariables: {SEED: 7}\n\
-                dependencies:\n  - python=3.12\n  - six=1.16\n  - pip:\n    - -r more.txt\n";
-    let ran = run(
-        &[("environment.yml", file), ("more.txt", "python-dateutil==2.8.2")],
-        &[],
-        "import dateutil, os, six\nprint(dateutil.__version__, six.__version__, os.environ['SEED'])",
-    );
-    assert_eq!(ran.text, "2.8.2 1.16.0 7\n", "{}", ran.errors);
+/// A user in a Git work tree, with none of the tools.
+fn author(files: &[(&str, &str)]) -> Option<Author> {
+    conda_program("python", "3.12", "python")?;
+    let mut user = Author::new();
+    let home = user.home.path("user").display().to_string();
+    user.variables = vec![("PATH".to_owned(), "/usr/bin:/bin".to_owned()), ("HOME".to_owned(), home)];
+    user.variables.push(("PYENV_ROOT".to_owned(), "/nowhere".to_owned()));
+    user.exits(0, "git init -q; mkdir -p ~");
+    files.iter().for_each(|(name, text)| user.write(name, text));
+    Some(user)
 }
 
 #[test]
-fn poetry_lock_gives_the_locked_versions_of_the_groups_that_are_not_optional() {
-    let Some(_) = conda_program("python", "3.12", "python") else { return };
-    let ran = run(
-        &[
-            ("pyproject.toml", include_str!("poetry/pyproject.toml")),
-            ("poetry.lock", include_str!("poetry/poetry.lock")),
-        ],
-        &[],
-        "import importlib.metadata as m\nprint(*sorted(d.name + d.version for d in m.distributions()))",
+fn conda_file_is_read_as_conda_does_and_its_lock_can_be_verified() {
+    // It has no channel, 2 lines for one package, and variables that look like truth values.
+    let file = "name: study\nvariables: {SEED: 007, FAST: on, DATA: $HOME/data}\n\
+                dependencies:\n  - python=3.12\n  - six<1.17\n  - six>=1\n  - pip:\n    - -r more.txt\n";
+    let script = "source ~/miniconda3/etc/profile.d/conda.sh\neval \"$(conda shell.bash hook)\"\nconda activate $1\n\
+                  conda run -n study python -c 'import dateutil, six; print(dateutil.__version__, six.__version__)'\n\
+                  echo $SEED $FAST $DATA\n";
+    let task =
+        "name = 'a'\nproject = '.'\ncommand = ['sh', '-c', 'bash run.sh study > out']\noutputs = ['out']";
+    let job = format!("version = 2\n[[task]]\n{task}");
+    let files = [
+        ("environment.yml", file),
+        ("more.txt", "python-dateutil==2.8.2"),
+        ("run.sh", script),
+        ("job.toml", &job),
+    ];
+    let Some(user) = author(&files) else { return };
+    let expected = "2.8.2 1.16.0\n007 on $HOME/data\n";
+    user.prints("echo 'channels: [conda-forge]' > ~/.condarc; grey run bash run.sh study", expected);
+    let other = user.exits(2, "grey run --env PATH=/usr/bin:/bin bash run.sh other");
+    assert!(other.text.is_empty() && other.errors.contains("not conda's other"), "{other:?}");
+
+    user.exits(0, "grey environment lock; rm -r .git");
+    user.prints("grey submit job.toml --wait --results ../out >&2; cat ../out/a/out", expected);
+    user.exits(0, "grey job proof j5 --bundle ../job.bundle --commands");
+    user.says(
+        0,
+        "grey verify -v ../job.bundle --task-file job.toml --results ../out",
+        "conda-lock.yml, by their hashes",
     );
-    assert_eq!(ran.text, "iniconfig2.0.0 six1.15.0\n", "{}", ran.errors);
+    user.says(
+        125,
+        "sed -i s/linux-/osx-/ conda-lock.yml; grey submit job.toml",
+        "it has no packages for linux-",
+    );
+}
+
+#[test]
+fn poetry_installs_the_locked_versions_of_the_groups_that_are_not_optional() {
+    let files = [
+        ("pyproject.toml", include_str!("poetry/pyproject.toml")),
+        ("poetry.lock", include_str!("poetry/poetry.lock")),
+        ("uv.lock", "version = 1\n"),
+        (
+            "list.py",
+            "import importlib.metadata as m\nprint(*sorted(d.name + d.version for d in m.distributions()))",
+        ),
+    ];
+    let Some(user) = author(&files) else { return };
+    user.prints(
+        "grey run sh -c 'poetry install -n && poetry run python list.py'",
+        "iniconfig2.0.0 six1.15.0\n",
+    );
+    user.says(2, "grey run poetry install --extras fast", "give grey --extra fast");
+}
+
+#[test]
+fn setup_py_gives_its_dependencies_its_extras_and_its_scripts() {
+    let script = "from setuptools import setup\nsetup(name='app', version='1', py_modules=['app'], \
+                  install_requires=['six==1.15.0'], extras_require={'test': ['iniconfig']}, \
+                  entry_points={'console_scripts': ['app=app:main']})";
+    let module = "import iniconfig, six\ndef main(): print(six.__version__)";
+    let Some(user) = author(&[("setup.py", script), ("app.py", module)]) else { return };
+    user.prints("grey run --extra test app", "1.15.0\n");
+}
+
+#[test]
+fn pixi_runs_its_tasks_in_the_environment_of_the_task() {
+    let platform = std::env::consts::ARCH.trim_start_matches("x86_");
+    let manifest = format!(
+        "[workspace]\nchannels = ['conda-forge']\nplatforms = ['linux-{platform}']\n[dependencies]\nzstd = '*'\n\
+         [tasks]\nfirst = 'echo one'\nboth = {{ cmd = 'zstd -q --version', depends-on = ['first'] }}\n"
+    );
+    let Some(user) = author(&[("pixi.toml", &manifest)]) else { return };
+    user.prints("grey run pixi run both | cut -c -2; test ! -e .pixi", "on\n1.\n");
+    user.says(2, "grey run sh -c 'pixi run -e other true'", "--group other");
 }

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 27] = [
+const START_PROCESSES: [&str; 26] = [
     // The operator's commands for machines.
     "crates/hosting/grey-autoscale/src/provider.rs",
     // The credential helper of the user's Docker.
@@ -25,7 +25,6 @@ const START_PROCESSES: [&str; 27] = [
     // The activation scripts of the user's installed conda environment.
     "crates/client/grey-environment/src/local/activation.rs",
     // Python with fixed scripts, and `ldd`, inside of a build task.
-    "crates/client/grey-environment/src/packages/poetry.rs",
     "crates/client/grey-environment/src/packages/prefix.rs",
     "crates/client/grey-environment/src/packages/python.rs",
     "crates/client/grey-environment/src/packages/stubs.rs",

@@ -31,6 +31,7 @@ variables! {
         INPUTS: "the directory with the inputs, with `workdir`",
         PROJECT: "the directory with the inputs, with `environment`",
         ENVIRONMENT: "the directory with the packages, with `environment`",
+        SETUP: "the directory for the programs and libraries of a [setup](environments.md#other-languages)",
         REQUEUE: "the file that the task creates to ask for a \
             [requeue](../guides/long-tasks.md#go-on-after-the-timeout), with `requeue`",
         RESTARTS: "the number of earlier runs, with `requeue`",
@@ -60,8 +61,8 @@ variables! {
         TENANT: "the tenant, if the token or the task file does not decide",
         INDEX_HOSTS: "hosts of a project's package indexes for which builds get [your \
             credentials](environments.md#credentials)",
-        BUILD_PATH: "directories of workers in which [builds](environments.md#tools-and-python) look for uv, pixi \
-            and Python",
+        BUILD_PATH: "directories of workers in which [builds](environments.md#tools-and-python) look for their \
+            tools and Python",
         ACCEPT_EXPIRED: "`true` accepts [expired certificates](../operate/keys.md#after-the-key-has-expired) of the \
             cluster",
         REHASH: "`1` reads every input, even if its digest is \
@@ -91,6 +92,8 @@ variables! {
         PROJECT_SITE: "the directory with the project's own package",
         EDITABLE: "the copies of editable packages",
         STUB: "marks the stand-ins of tools in an environment",
+        CONDA_NAMES: "the names by which `conda activate` means the task's environment",
+        PACKAGE_TOOL: "the tool whose files have given a task its packages",
         UV_OPTIONS: "the options that `uv run` may have in a task",
         UV_SOURCES: "the projects whose environment a task has",
         TASK_DESCRIPTORS: "the tasks' limit of open files, from a worker to its shim",

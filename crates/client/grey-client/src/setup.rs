@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-use grey_environment::{Source, Survey};
+use grey_environment::{Search, Survey};
 use grey_taskfile::{DEFAULTS_FILE, ProjectDefaults};
 
 use crate::error::Error;
@@ -17,11 +17,11 @@ pub const BEST_MATCH: &str = "index_strategy = \"unsafe-best-match\"  # as pip, 
 
 /// The lines of the defaults that give tasks the project's environment.
 pub fn environment_lines(root: &Path, survey: &Survey) -> Vec<String> {
-    let found = Source::find(root, Some(root), &[]).ok().flatten();
+    let found = Search::new(root, Some(root), &[]).run().ok().flatten();
     let file = survey
         .source
         .as_ref()
-        .filter(|_| survey.source != found)
+        .filter(|source| found.as_ref().is_none_or(|found| found.file != source.file))
         .and_then(|source| source.file.strip_prefix(root).ok());
     let name = file.map_or("auto".into(), |file| file.to_string_lossy().replace('\\', "/"));
     let line = |key: &str, value: serde_json::Value, effect: &str| {

@@ -4,7 +4,7 @@
 //! bundle has the few that only the author's machine could write: the settings, the recipe and the list of sources.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use grey_files::Walk;
 use grey_proof::Digest;
@@ -16,20 +16,26 @@ use crate::hashes::Written;
 use crate::project::{ORDER_FILE, ProjectBuild};
 use crate::recipe::{FILES_DIRECTORY, Kind, METADATA_FILE, RECIPE_FILE, Recipe, SETTINGS_FILE, ToolSettings};
 use crate::settings::Settings;
+use crate::setup::{SETUP_ARGUMENT, SETUP_SETTINGS_FILE, Setup};
 use crate::source::Source;
-use crate::step::{CodeStep, Content, LAYER_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Report, Step};
+use crate::step::{
+    CodeStep, Content, LAYER_FILE, PREFERENCES_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Report, Step,
+};
 use crate::{plan, text};
 
 /// The inputs of builds that a bundle has to disclose. It also needs their output [`REPORT_FILE`].
 pub const DISCLOSED_INPUTS: [&str; 3] = [RECIPE_FILE, SETTINGS_FILE, ORDER_FILE];
 /// The most names in one sentence.
 const MAX_NAMED: usize = 5;
-/// Settings of uv and pixi that say where packages come from. A hash makes that irrelevant.
+/// Settings of the tools that say where packages come from. A hash makes that irrelevant.
 const INDEX_SETTINGS: &str = "default-index extra-index-url find-links index index-url pypi-config";
+/// Settings of conda that choose among channels. A lock file has the URLs of its packages, and without one, no hash covers
+/// any package.
+const CHANNEL_SETTINGS: &str = "channel_alias channel_priority channels custom_channels custom_multichannels default_channels mirrored_channels";
 /// Settings with which a build installs the locked files or fails.
 const HARMLESS_SETTINGS: &str = "allow-insecure-host frozen index-strategy insecure-host locked managed-python mirrors \
     no-build no-build-package no-index no-managed-python only-binary pip pypy-install-mirror python-downloads \
-    python-install-mirror python-preference repodata-config require-hashes ssl-cert-file";
+    python-install-mirror python-preference repodata-config require-hashes ssl-cert-file trusted-host";
 
 /// A successful task that has run a step, as its worker has signed it.
 pub struct SignedBuild {
@@ -40,6 +46,13 @@ pub struct SignedBuild {
     /// The layers that it ran in.
     pub layers: Vec<Digest>,
     pub outputs: BTreeMap<String, Digest>,
+}
+
+impl SignedBuild {
+    /// Whether it has run the setup of a project.
+    pub fn is_setup(&self) -> bool {
+        self.arguments.get(1).is_some_and(|step| step == SETUP_ARGUMENT)
+    }
 }
 
 /// A reason why a reader cannot be sure of an environment.
@@ -73,6 +86,8 @@ pub struct Auditor<'a> {
     pub walk: &'a Walk,
     /// Whether tasks get the project, and with it its own packages.
     pub has_project: bool,
+    /// Whether they are commands, whose packages may follow the author's shell.
+    pub is_of_command: bool,
     pub builds: &'a [SignedBuild],
     /// The texts that the bundle discloses.
     pub documents: &'a BTreeMap<Digest, Vec<u8>>,
@@ -103,14 +118,24 @@ fn texts(value: &Value) -> Vec<&str> {
 impl Plan {
     /// The indexes in the settings that no file of the project names, and the other settings that can change packages.
     fn foreign_settings(&self, settings: &ToolSettings) -> (BTreeSet<String>, BTreeSet<String>) {
-        let variables =
-            settings.variables.iter().map(|(name, value)| (name.clone(), Value::from(value.as_str())));
+        let variables = settings
+            .variables
+            .iter()
+            .chain(&settings.pip)
+            .chain(&settings.files)
+            .map(|(name, value)| (name.clone(), Value::from(value.as_str())));
         let of_pip = text::entries(settings.uv.get("pip"));
         let keys = settings
             .uv
             .iter()
             .chain(of_pip)
             .chain(&settings.pixi)
+            .chain(
+                settings
+                    .conda
+                    .iter()
+                    .filter(|(key, _)| CHANNEL_SETTINGS.split(' ').all(|known| known != *key)),
+            )
             .map(|(key, value)| (key.clone(), value.clone()));
         let files = self.packages.inputs.iter().filter(|(path, _)| path.starts_with(FILES_DIRECTORY));
         let files = Vec::from_iter(files.filter_map(|(_, content)| match content {
@@ -242,6 +267,12 @@ impl Auditor<'_> {
         else {
             return Ok(audit);
         };
+        if self.is_of_command && self.follows_shell(build) {
+            audit.doubts.push(Doubt::Build(
+                "the environment of the author's shell has chosen its packages".to_owned(),
+            ));
+            return Ok(audit);
+        }
         let report = build.outputs.get(REPORT_FILE).and_then(|digest| self.document(digest, &mut audit));
         audit.report = report.and_then(|report| serde_json::from_slice(report).ok());
         if let Some(report) = audit.report.clone() {
@@ -270,6 +301,12 @@ impl Auditor<'_> {
             (layers.len() > expected).then(|| Doubt::Build("it has a layer without a build".to_owned())),
         );
         Ok(audit)
+    }
+
+    fn follows_shell(&self, build: &SignedBuild) -> bool {
+        let recipe = build.inputs.get(RECIPE_FILE).and_then(|digest| self.documents.get(digest));
+        let recipe = recipe.and_then(|recipe| serde_json::from_slice::<Recipe>(recipe).ok());
+        recipe.is_some_and(|recipe| recipe.follows_shell)
     }
 
     /// The build of a step that has written this output.
@@ -364,6 +401,8 @@ impl Auditor<'_> {
                         .push(Doubt::Build("its build took versions from the author's machine".to_owned()));
                     continue;
                 }
+                // It chooses only among the versions that the reader's files allow, and the report has each without a hash.
+                (None, _) if path == PREFERENCES_FILE && expected.contains_key(RECIPE_FILE) => continue,
                 (None, _) => format!("{shown} is missing, which its build got"),
                 (_, None) => format!("{shown} is not among the files that its build got"),
                 (Some(_), Some(_)) if path == SETTINGS_FILE => continue,
@@ -384,6 +423,46 @@ impl Auditor<'_> {
         }
         Ok(())
     }
+}
+
+/// Compares the build of the last of these layers with the setup of the reader's project.
+///
+/// # Errors
+/// The reader lacks its files.
+pub fn audit_setup(
+    setup: &Setup,
+    (root, walk): (&Path, &Walk),
+    layers: &[Digest],
+    builds: &[SignedBuild],
+    audit: &mut Audit,
+) -> Result<(), EnvironmentError> {
+    let line = setup.line();
+    audit.doubts.push(Doubt::Packages(format!("no hash covers the packages of its setup `{line}`")));
+    let step = setup.step(root, walk, &Settings::default(), None)?;
+    let Some((layer, earlier)) = layers.split_last() else { return Ok(()) };
+    let mut writers =
+        builds.iter().filter(|build| build.is_setup() && build.outputs.get(LAYER_FILE) == Some(layer));
+    let Some(build) = writers.clone().find(|build| build.arguments == step.arguments) else {
+        match writers.next() {
+            Some(_) => audit.differences.push(format!("its setup had another command than `{line}`")),
+            None => {
+                audit.doubts.push(Doubt::Build(format!("the bundle shows no build of its layer {layer}")))
+            }
+        }
+        return Ok(());
+    };
+    audit.builds.push(build.task);
+    if build.layers != earlier {
+        audit.differences.push(format!("its setup t{} ran in another environment", build.task));
+    }
+    for path in BTreeSet::from_iter(step.inputs.keys().chain(build.inputs.keys())) {
+        let own = step.inputs.get(path).map(Content::digest).transpose()?.flatten();
+        if path != SETUP_SETTINGS_FILE && own.as_ref() != build.inputs.get(path) {
+            audit.differences.push(format!("`{path}` differs from the file that its setup got"));
+        }
+    }
+    audit.files.extend(step.files());
+    Ok(())
 }
 
 impl Content {

@@ -15,10 +15,12 @@ pub struct Choices {
     pub python: Option<String>,
     /// How uv chooses among indexes.
     pub index_strategy: Option<String>,
-    /// The versions of uv and pixi.
+    /// The versions of the tools.
     pub tools: BTreeMap<String, String>,
     /// The Python of the last build.
     pub earlier: Option<EarlierPython>,
+    /// The minor version of Python in the user's environment.
+    pub installed_python: Option<String>,
 }
 
 /// The versions of Python that a build has asked for, and the one that it got.

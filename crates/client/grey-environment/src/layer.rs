@@ -73,10 +73,7 @@ impl<W: Write> Packer<W> {
             }
             let kind = entry.file_type().map_err(EnvironmentError::io(&path))?;
             if kind.is_dir() {
-                let mut header = header(EntryType::Directory, 0, true);
-                self.archive
-                    .append_data(&mut header, &name, io::empty())
-                    .map_err(EnvironmentError::io(&path))?;
+                self.directory(&name)?;
                 self.tree(&name, &path, keep)?;
             } else if kind.is_symlink() {
                 let target = fs::read_link(&path).map_err(EnvironmentError::io(&path))?;
@@ -86,6 +83,14 @@ impl<W: Write> Packer<W> {
             }
         }
         Ok(())
+    }
+
+    /// Adds an empty directory.
+    pub fn directory(&mut self, name: &str) -> Result<(), EnvironmentError> {
+        let mut header = header(EntryType::Directory, 0, true);
+        self.archive
+            .append_data(&mut header, name, io::empty())
+            .map_err(EnvironmentError::io(Path::new(name)))
     }
 
     /// Adds a file.

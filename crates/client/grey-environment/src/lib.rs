@@ -2,7 +2,7 @@
 //!
 //! On the client, [`Source`] finds the file that names a project's packages, and [`plan`] turns it into the steps that
 //! build its layers. A step sees only what decides its result, so the cache of tasks keeps it across edits of the code.
-//! On the worker, `build` carries out a step with uv or pixi. This crate never talks to a cluster.
+//! On the worker, `build` carries out a step with the project's own tool. This crate never talks to a cluster.
 
 mod audit;
 mod choices;
@@ -14,28 +14,31 @@ pub mod layer;
 pub mod local;
 #[cfg(feature = "hosting")]
 mod packages;
+mod pip_syntax;
 mod planning;
 pub mod project;
 mod recipe;
 pub mod released;
 mod settings;
+mod setup;
 mod source;
 mod step;
 mod text;
 #[cfg(feature = "hosting")]
 mod tools;
 
-pub use audit::{Audit, Auditor, DISCLOSED_INPUTS, Doubt, SignedBuild};
+pub use audit::{Audit, Auditor, DISCLOSED_INPUTS, Doubt, SignedBuild, audit_setup};
 pub use choices::{Choices, EarlierPython};
 pub use error::EnvironmentError;
-pub use launchers::launchers;
+pub use launchers::{Launchers, link_in_place};
 pub use planning::plan;
 pub use recipe::{Kind, Selection, no_credentials};
 pub use settings::Settings;
-pub use source::{Source, Survey};
+pub use setup::{Setup, is_installed_by_setup};
+pub use source::{Additions, Search, Source, Survey};
 pub use step::{
-    BUILD_ARGUMENT, CodeStep, Content, GpuDetection, LAYER_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Report,
-    Secret, Step,
+    BUILD_ARGUMENT, CodeStep, Content, GpuDetection, LAYER_FILE, LOCK_FILE, Lock, PREFERENCES_FILE, Plan,
+    REPORT_FILE, RESOLUTION_FILE, Report, Secret, Step,
 };
 
 /// Carries out a step, if this is the command line of a build task.
@@ -49,7 +52,10 @@ pub fn build_if_named(words: &[std::ffi::OsString]) -> Option<std::process::Exit
 
 #[cfg(feature = "hosting")]
 fn build(arguments: &[String]) -> Result<(), EnvironmentError> {
-    let task = tools::BuildTask::of_process()?;
+    if let Some((_, command)) = arguments.split_first().filter(|(step, _)| *step == setup::SETUP_ARGUMENT) {
+        return setup::run(&tools::BuildTask::of_process(setup::SETUP_SETTINGS_FILE)?, command);
+    }
+    let task = tools::BuildTask::of_process(recipe::SETTINGS_FILE)?;
     match arguments.split_first().map(|(step, rest)| (step.as_str(), rest)) {
         Some(("metadata", [])) => project::with_sources(&task, |root| packages::read_metadata(&task, root)),
         Some(("packages", [])) => packages::build(&task),

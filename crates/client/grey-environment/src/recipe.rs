@@ -13,6 +13,10 @@ pub(crate) const SETTINGS_FILE: &str = "settings.json";
 pub(crate) const FILES_DIRECTORY: &str = "files";
 /// The section `pip` of an `environment.yml`, in the directory in which the tool runs.
 pub(crate) const PIP_SECTION_FILE: &str = "grey-pip-section.txt";
+/// The requirements that stand for a `setup.py`, or that the user has installed beside a source, in the same directory.
+pub(crate) const REQUIREMENTS_FILE: &str = "grey-requirements.txt";
+/// The revision of the recipes for Poetry and conda. Up to 0.5.0, uv and pixi installed their packages.
+pub(crate) const OWN_TOOL_REVISION: u32 = 1;
 /// The output of the step `metadata`: the core metadata of local packages, by their path.
 pub(crate) const METADATA_FILE: &str = "metadata.json";
 /// The secret variable with the [`Credentials`].
@@ -26,7 +30,7 @@ pub enum Kind {
     /// `uv.lock` with its `pyproject.toml`.
     #[default]
     Uv,
-    /// A requirements file of pip.
+    /// A requirements file of pip, or a package that pip installs.
     Requirements,
     /// A script with inline metadata (PEP 723).
     Script,
@@ -36,7 +40,7 @@ pub enum Kind {
     Poetry,
     /// `pylock.toml` (PEP 751).
     Pylock,
-    /// Conda's `environment.yml`.
+    /// Conda's `environment.yml`, or `conda-lock.yml`.
     Conda,
 }
 
@@ -60,7 +64,7 @@ pub(crate) struct Recipe {
     pub kind: Kind,
     /// The directory in which the tool runs.
     pub directory: String,
-    /// The requirements file, the script, or the manifest of pixi.
+    /// The requirements file, the script, the manifest of pixi, or the `environment.yml`.
     pub file: String,
     pub lock: Option<String>,
     pub selection: Selection,
@@ -76,6 +80,19 @@ pub(crate) struct Recipe {
     /// this keeps its builds from being reused, and it refuses the recipe.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_skippable_hashes: bool,
+    /// Keeps builds that other tools have made from being reused.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub revision: u32,
+    /// Whether the manifest of pixi has tasks, which only pixi itself can run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_tasks: bool,
+    /// Whether the environment of the user's shell has chosen the source, or added to it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_shell: bool,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl Recipe {
@@ -85,7 +102,7 @@ impl Recipe {
     }
 }
 
-/// The user's settings of uv and pixi, without credentials.
+/// The user's settings of the tools, without credentials.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ToolSettings {
@@ -94,15 +111,24 @@ pub(crate) struct ToolSettings {
     pub uv: toml::Table,
     /// The content of pixi's `config.toml`.
     pub pixi: toml::Table,
-    /// Directories of the worker that may have uv, pixi or Python.
+    /// Directories of the worker that may have the tools or Python.
     pub search_path: Vec<PathBuf>,
     /// The directory with the Pythons that uv has installed for the user.
     pub uv_pythons: Option<PathBuf>,
     /// The same of pyenv.
     pub pyenv_pythons: Option<PathBuf>,
-    /// The chosen versions of uv and pixi.
+    /// The chosen versions of the tools.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub versions: BTreeMap<String, String>,
+    /// The content of `.condarc`.
+    #[serde(skip_serializing_if = "toml::Table::is_empty")]
+    pub conda: toml::Table,
+    /// The options of the pip that conda runs.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pip: BTreeMap<String, String>,
+    /// The texts of the files that variables such as `UV_CONSTRAINT` name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub files: BTreeMap<String, String>,
 }
 
 /// The secret part of the settings.
@@ -111,6 +137,9 @@ pub(crate) struct Credentials {
     pub hosts: BTreeMap<String, Login>,
     /// Variables about the connection, which must not be in the cache key: timeouts, and proxies with their passwords.
     pub proxies: BTreeMap<String, String>,
+    /// The files that a tool needs with the logins in their URLs, by their paths from the project's root.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub files: BTreeMap<String, String>,
 }
 
 /// The name and value of a secret variable that gives a build nothing.

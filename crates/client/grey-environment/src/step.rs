@@ -17,6 +17,19 @@ pub const REPORT_FILE: &str = "report.json";
 /// choose the same.
 pub const RESOLUTION_FILE: &str = "resolution.json";
 
+/// The input with the [`crate::installed::Versions`] that a build prefers wherever the files leave it a choice.
+pub const PREFERENCES_FILE: &str = "preferences.json";
+/// The output with the [`Lock`] of a source that has none.
+pub const LOCK_FILE: &str = "lock.json";
+
+/// A lock file with the packages of a build.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Lock {
+    /// Its path from the project's root.
+    pub path: String,
+    pub content: String,
+}
+
 /// A task that is always cached, and whose program is the worker's own binary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Step {
@@ -30,8 +43,21 @@ pub struct Step {
     pub secrets: BTreeMap<String, Secret>,
     /// The files that it writes to `$GREY_OUT`.
     pub outputs: Vec<String>,
+    /// Those that it may write.
+    pub optional_outputs: Vec<String>,
+    /// Whether it runs at the path at which tasks see their project.
+    pub is_in_project: bool,
     /// Whether it runs in the environment of the layers that earlier steps have made.
     pub in_environment: bool,
+}
+
+impl Step {
+    /// The files of this machine among its inputs.
+    pub fn files(&self) -> Vec<PathBuf> {
+        let file =
+            |content: &Content| if let Content::File(path) = content { Some(path.clone()) } else { None };
+        self.inputs.values().filter_map(file).collect()
+    }
 }
 
 /// A step that runs the build backends of the project's packages. `ProjectBuild` adds the files that these read.
@@ -95,6 +121,8 @@ pub struct Plan {
     pub pythons: Vec<String>,
     /// Whether an index of the user may take the place of those in `uv.lock`.
     pub has_mirror: bool,
+    /// Whether a lock file fixes the packages.
+    pub has_lock: bool,
     /// How the packages depend on the GPUs of the machine that builds them.
     pub gpu_detection: Option<GpuDetection>,
 }

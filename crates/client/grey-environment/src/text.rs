@@ -13,7 +13,8 @@ const MAX_TEXT_MIB: u64 = 64;
 
 /// Reads a text file. Each line of the result ends with `\n` alone.
 pub(crate) fn read(path: &Path) -> Result<String, EnvironmentError> {
-    if crate::released::replaces_bad_bytes() {
+    // A published study can have a `requirements.txt` with a comment in Latin-1.
+    if crate::released::apply() {
         return read_for_search(path);
     }
     let text = grey_io::text::decode(bytes_of(path)?);

@@ -20,4 +20,6 @@ pub use keys::options::{
     RESULTS as RESULTS_SUBJECT,
 };
 pub use keys::schema::schema;
-pub use project::{DEFAULTS_FILE, EnvironmentChoice, Personal, ProjectDefaults, WantedEnvironment};
+pub use project::{
+    DEFAULTS_FILE, EnvironmentChoice, Personal, ProjectDefaults, WantedEnvironment, WantedSetup,
+};

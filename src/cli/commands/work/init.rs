@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use grey_client::decisions::{self, Answer, Question, Subject, open_questions, recorded_answer};
-use grey_client::environment::{file_name, is_shared};
+use grey_client::environment::{drop_needless, file_name, find_defaults, is_shared, questions_of_project};
 use grey_client::error::Error;
 use grey_client::setup::{BEST_MATCH, DOWNLOAD_CACHE, add_default, create_defaults, environment_lines};
 use grey_client::{NoticeKind, Progress, Reporter, harmless};
@@ -33,7 +33,8 @@ pub struct InitArguments {
     /// The top directory of the project
     #[arg(default_value = ".", value_name = "DIR")]
     directory: PathBuf,
-    /// Send this ignored path, a copy of this symlink's data, or the credential $NAME as a secret; may be repeated
+    /// Send this ignored path, a copy of this symlink's data, or the credential $NAME as a secret; @setup accepts the
+    /// project's setup, and @environment a copy of yours; may be repeated
     #[arg(long, value_name = "PATH")]
     send: Vec<String>,
     /// Do without it, and without all that Git ignores by the same rule; may be repeated
@@ -83,15 +84,12 @@ pub fn init(arguments: &InitArguments, output: &Output) -> Result<u8, Error> {
         true => format!("wrote {DEFAULTS_FILE}: tasks get this project, and {summary}"),
         false => format!("{DEFAULTS_FILE} exists"),
     });
-    if survey.lacks_poetry_python && defaults.get("python").is_none() {
-        output.note("`poetry run grey init` also finds the version of Python that Poetry uses");
-    }
     let can_ask =
         std::io::stdin().is_terminal() && std::io::stderr().is_terminal() && !output.is_for_programs();
     let dialogue = Dialogue { root: &root, can_ask, output };
     dialogue.offer_download_cache(&defaults)?;
     dialogue.offer_environment(&defaults, &lines, survey.has_extra_index)?;
-    let not_sent = dialogue.offer_entries()?;
+    let not_sent = dialogue.offer_entries(&defaults)?;
     let environment = survey.source.as_ref().map(|source| source.file.as_path());
     output.result(&Initialised { file: &file, created, environment, not_sent }, String::new)?;
     output
@@ -101,7 +99,9 @@ pub fn init(arguments: &InitArguments, output: &Output) -> Result<u8, Error> {
 
 /// Records the answers that the flags give.
 fn record_named(arguments: &InitArguments, root: &Path, output: &Output) -> Result<(), Error> {
-    let open = open_questions(root)?;
+    let mut open = open_questions(root)?;
+    let defaults = find_defaults(root, false, output)?.map(ProjectDefaults::with_personal).transpose()?;
+    open.extend(questions_of_project(root, defaults.as_ref()));
     let mut answered = Vec::new();
     for (names, answer) in [
         (&arguments.send, Answer::Send),
@@ -138,7 +138,8 @@ fn named_question(open: &[Question], root: &Path, name: &str) -> Result<Question
         let subject = Subject::Variable { name: variable.to_owned(), place: String::new() };
         return Ok(Question { project: root.to_owned(), subject });
     }
-    let names = Vec::from_iter(open.iter().map(Question::name));
+    let of_files = open.iter().filter(|question| matches!(question.subject, Subject::Files { .. }));
+    let names = Vec::from_iter(of_files.map(Question::name));
     let hint = match names.is_empty() {
         true => "nothing is undecided; to change a decision, edit .greyignore".to_owned(),
         false => format!("these are undecided: {}", harmless(&names.join(", "))),
@@ -214,10 +215,16 @@ impl Dialogue<'_> {
     }
 
     /// Returns the entries that stay undecided.
-    fn offer_entries(&self) -> Result<Vec<String>, Error> {
+    fn offer_entries(&self, defaults: &ProjectDefaults) -> Result<Vec<String>, Error> {
         let mut open =
             self.output.during_blocking("listing the ignored files", || open_questions(self.root))?;
         let personal = Personal::read(self.root)?;
+        // Only another cluster needs a copy of the environment, so a run asks about that.
+        let mut setups = questions_of_project(self.root, Some(defaults));
+        setups.retain(|question| matches!(question.subject, Subject::Setup { .. }));
+        setups.retain(|question| recorded_answer(question, &personal) != Some(Answer::Leave));
+        open.extend(setups);
+        drop_needless(&mut open, false);
         open.retain(|question| recorded_answer(question, &personal).is_none());
         if open.is_empty() {
             return Ok(Vec::new());

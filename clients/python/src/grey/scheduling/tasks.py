@@ -102,7 +102,7 @@ class TaskBuilder:
         """The interpreter of a task: that of its environment, this one if the task sees it, or one of this version."""
         if self.python:
             return self.python
-        if setup.members.get("environment_layers"):
+        if setup.has_packages:
             return "python"
         is_visible = not setup.is_isolated or sys.executable.startswith(SYSTEM_DIRECTORIES)
         return sys.executable if self.is_here and is_visible and "image" not in setup.members else f"python{VERSION}"
@@ -110,7 +110,7 @@ class TaskBuilder:
     def advice(self, setup: Setup) -> str:
         """How to give a Python to calls that did not find theirs."""
         python = self.python_of(setup)
-        if setup.members.get("environment_layers"):
+        if setup.has_packages:
             remedy = "leave out `python`" if self.python else "add Python to it"
             return f"the environment has no `{python}`; {remedy}"
         if "image" in setup.members:

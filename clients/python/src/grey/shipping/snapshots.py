@@ -123,6 +123,8 @@ class Setup:
         """The members that a cluster of an earlier release lacks, and that a task can do without."""
         self.project = read_path(answer["project"]) if answer["project"] else None
         self.is_isolated: bool = answer["is_isolated"]
+        self.has_packages: bool = answer["has_packages"]
+        """Whether the task has an environment with its own Python."""
         self.is_cached = members.get("cache", "off") != "off"
         self.retries: int = members.get("retries", {}).get("failure", 0)
         of_tasks = ("reproducible", "verify", "keep_on_cancel", "at_most_once")

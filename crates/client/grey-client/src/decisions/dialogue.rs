@@ -7,6 +7,7 @@ use grey_files::{Cause, is_env_file};
 use grey_io::shell::shell_word;
 
 use super::{Answer, Question, Subject};
+use crate::error::{Error, REFUSED};
 use crate::units::shown_size;
 use crate::{NoticeKind, Reporter, harmless};
 
@@ -23,6 +24,15 @@ fn line(question: &Question) -> String {
     let why = match &question.subject {
         Subject::Variable { place, .. } => {
             format!("a credential that {place} mentions; it would travel as a secret")
+        }
+        Subject::Setup { line, lock: Some(lock) } => {
+            format!("`{line}` would install the packages of {lock} once")
+        }
+        Subject::Setup { line, lock: None } => {
+            format!("the project asks to run `{line}` on a worker, with your rights")
+        }
+        Subject::Environment { prefix } => {
+            format!("a copy of {}, because no file of the project names its packages", prefix.display())
         }
         Subject::Files { cause: Cause::Link(target), .. } => format!("a symlink to {}", target.display()),
         Subject::Files { cause: Cause::Secret, .. }
@@ -59,6 +69,18 @@ pub fn settling_command(questions: &[Question], answers: &[Answer]) -> String {
         command.push_str(&format!(" --{}={}", answer.word(), shell_word(&question.name())));
     }
     harmless(&command)
+}
+
+/// The refusal of a command whose questions nobody can answer.
+pub fn unanswered(questions: &[Question], proposed: &[Answer]) -> Error {
+    let message = format!("tasks get these only if you say so:{}", screen(questions, proposed));
+    let mut hint = format!("to record these answers: {}", settling_command(questions, proposed));
+    if !questions.iter().any(|question| matches!(question.subject, Subject::Setup { lock: None, .. })) {
+        hint.push_str(
+            "\n  or decide for one command, with --ignored send or --ignored leave, or GREY_IGNORED",
+        );
+    }
+    Error { exit_status: REFUSED, ..Error::failed(message) }.hint(hint)
 }
 
 /// The answers after a line such as `2 send 3 leave`, or `None` if it has another form.

@@ -1,4 +1,4 @@
-//! The files and credentials that a shell has, and that a task gets only if its user says so.
+//! The files, credentials and packages that a shell has, and that a task gets only if its user says so.
 
 mod dialogue;
 mod record;
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::Metadata;
 use std::path::{Path, PathBuf};
 
-pub use dialogue::{ask, screen, settling_command};
+pub use dialogue::{ask, screen, settling_command, unanswered};
 use grey_files::{Cause, Purpose, Unsent, Walk, unsent};
 pub use record::record;
 
@@ -49,6 +49,10 @@ pub enum Subject {
     Files { cause: Cause, entries: Vec<Unsent> },
     /// A credential of this shell, with the place that mentions it.
     Variable { name: String, place: String },
+    /// The command of a setup. Grey proposes it for the lock file `lock`, or else the project names it.
+    Setup { line: String, lock: Option<&'static str> },
+    /// The user's environment, for a project without a source of packages.
+    Environment { prefix: PathBuf },
 }
 
 #[derive(Debug, Clone)]
@@ -80,11 +84,22 @@ impl Question {
         match &self.subject {
             Subject::Files { entries, .. } => entries.iter().map(|entry| entry.shown.clone()).collect(),
             Subject::Variable { name, .. } => vec![format!("${name}")],
+            Subject::Setup { .. } => vec!["@setup".to_owned()],
+            Subject::Environment { .. } => vec!["@environment".to_owned()],
         }
     }
 
     pub fn name(&self) -> String {
         self.names().into_iter().next().unwrap_or_default()
+    }
+
+    /// The text that stands for a setup or an environment in the user's own file. Another command needs another answer.
+    pub(crate) fn entry(&self) -> Option<String> {
+        match &self.subject {
+            Subject::Setup { line, .. } => Some(format!("setup {line}")),
+            Subject::Environment { prefix } => Some(format!("environment {}", prefix.display())),
+            Subject::Files { .. } | Subject::Variable { .. } => None,
+        }
     }
 
     pub fn is_about_link(&self) -> bool {
@@ -119,6 +134,10 @@ impl Question {
     pub fn proposal(&self, is_local: bool) -> Answer {
         match &self.subject {
             Subject::Variable { .. } | Subject::Files { cause: Cause::Secret, .. } => Answer::Leave,
+            Subject::Setup { .. } => Answer::Send,
+            // Workers can run only the packages of Linux.
+            Subject::Environment { .. } if cfg!(target_os = "linux") => Answer::Send,
+            Subject::Environment { .. } => Answer::Leave,
             Subject::Files { cause: Cause::Link(_), .. } if is_local => Answer::InPlace,
             // The link may come with somebody else's repository, and lead to private files.
             Subject::Files { cause: Cause::Link(_), .. } => Answer::Leave,
@@ -141,8 +160,14 @@ pub fn open_questions(root: &Path) -> Result<Vec<Question>, Error> {
     Ok(questions)
 }
 
-/// The user's earlier answer about a symlink.
+/// The user's earlier answer about a symlink, a setup or an environment.
 pub fn recorded_answer(question: &Question, personal: &grey_taskfile::Personal) -> Option<Answer> {
+    if let Some(entry) = question.entry() {
+        if personal.declined.contains(&entry) {
+            return Some(Answer::Leave);
+        }
+        return personal.accepted.contains(&entry).then_some(Answer::Send);
+    }
     if !question.is_about_link() {
         None
     } else if personal.links_in_place.contains(&question.name()) {

@@ -16,6 +16,10 @@ pub fn record(question: &Question, answer: Answer) -> Result<&'static str, Error
     let root = &question.project;
     let mut lines = Vec::new();
     match (&question.subject, answer) {
+        (Subject::Setup { .. } | Subject::Environment { .. }, _) => {
+            let key = if answer == Answer::Leave { "declined" } else { "accepted" };
+            return add_personal(root, key, &question.entry().unwrap_or_default());
+        }
         (Subject::Variable { name, .. }, Answer::Leave) => lines.push(format!("${name}").into_bytes()),
         (Subject::Variable { name, .. }, _) => return add_personal(root, "secret_variables", name),
         // So tomorrow's log file raises no new question.
@@ -65,6 +69,12 @@ fn add_personal(root: &Path, key: &str, name: &str) -> Result<&'static str, Erro
     } else {
         new_personal(root)?
     };
+    // A new answer replaces an earlier one.
+    for list in ["accepted", "declined"] {
+        if let Some(entries) = document.get_mut(list).and_then(Item::as_array_mut) {
+            entries.retain(|entry| entry.as_str() != Some(name));
+        }
+    }
     let mut names = match document.get(key) {
         Some(Item::Value(toml_edit::Value::Array(names))) => names.clone(),
         // A single value can stand for a list.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use grey_api::{
-    BlobRequest, Client, ErrorCode, FileStatus, InputRequest, JobRequest, StoredEnvironment, TaskRequest,
-    TaskResult, calls,
+    BlobRequest, Client, DirectoryRequest, ErrorCode, FileStatus, InputRequest, JobRequest,
+    StoredEnvironment, TaskRequest, TaskResult, calls,
 };
 use grey_environment::{Content, LAYER_FILE, RESOLUTION_FILE, Step, no_credentials};
-use grey_inputs::Inputs;
+use grey_inputs::{Inputs, ProjectPart};
 use grey_proof::Digest;
 
 use super::progress;
@@ -20,6 +20,7 @@ use crate::connection::submit::submit_job;
 use crate::error::Error;
 use crate::files::local_inputs::Reading;
 use crate::files::upload;
+use crate::outcome::outcome;
 use crate::{NoticeKind, Reporter, harmless};
 
 /// A tenant's default may be meant for tasks of seconds, and packages can take hours to compile.
@@ -147,6 +148,33 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
+    /// Reports the tool's own error and these hints, and returns Grey's error.
+    pub(super) async fn failure(&self, subject: &str, result: &TaskResult, hints: &[String]) -> Error {
+        let said = progress::end_of(self.site.client, result, grey_api::StreamName::Stderr).await;
+        let reporter = self.site.reporter;
+        reporter.build_log(&said);
+        hints.iter().for_each(|hint| reporter.notify(NoticeKind::Failure, &harmless(hint)));
+        let is_offline =
+            ["connect", "dns", "cannot download"].iter().any(|word| said.to_lowercase().contains(word));
+        let remedy = match (result.outcome.as_str(), self.placement.network.as_deref()) {
+            ("out_of_memory", _) => "a larger --memory also counts for the build; ",
+            ("output_limit", _) => {
+                "it must fit on the worker's disk, and into half of your free storage quota; "
+            }
+            (_, Some("internet")) if is_offline => {
+                "--environment-network host reaches a private index, and --environment local needs no network; "
+            }
+            _ if is_offline => "for workers without a network, use --environment local; ",
+            _ => "",
+        };
+        let task = &result.task;
+        let message = Some(harmless(&result.message))
+            .filter(|message| !message.is_empty() && result.outcome != "exited");
+        let end = message.map_or_else(|| format!(" {}", outcome(result)), |message| format!(": {message}"));
+        Error::failed(format!("{subject} was not built: {task}{end}"))
+            .hint(format!("{remedy}`grey logs {task}` has all output"))
+    }
+
     /// A small output of a step, unless it is missing or empty.
     pub(super) async fn read(&self, result: &TaskResult, name: &str) -> Result<Option<Bytes>, Error> {
         let Some(file) = output_of(result, name).filter(|file| file.size_bytes > 0) else { return Ok(None) };
@@ -179,7 +207,9 @@ impl<'a> Builder<'a> {
             command: [TaskRequest::OWN_BINARY.to_owned()].into_iter().chain(step.arguments.clone()).collect(),
             secret_env: step.secrets.iter().map(|(name, secret)| (name.clone(), secret.0.clone())).collect(),
             inputs: step.inputs.iter().map(input).collect::<Result<_, _>>()?,
+            directories: if step.is_in_project { empty_project(inputs)? } else { Vec::new() },
             outputs: step.outputs.clone(),
+            optional_outputs: step.optional_outputs.clone(),
             environment_layers: if step.in_environment { self.layers.clone() } else { Vec::new() },
             cache: Some("always".to_owned()),
             timeout_ms: Some(self.placement.timeout_ms.unwrap_or(u64::MAX).min(BUILD_TIMEOUT_MS)),
@@ -318,6 +348,13 @@ impl<'a> Builder<'a> {
         }
         Ok(result)
     }
+}
+
+/// A worker shows a task at the path of projects only if it has one.
+fn empty_project(inputs: &mut Inputs) -> Result<Vec<DirectoryRequest>, Error> {
+    let empty = tempfile::tempdir().map_err(|error| Error::io("create", "a temporary directory", &error))?;
+    inputs.add_project(empty.path(), ProjectPart::default())?;
+    Ok(core::mem::take(&mut inputs.directories))
 }
 
 fn with_spare_key(task: &TaskRequest) -> TaskRequest {

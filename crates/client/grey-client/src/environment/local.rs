@@ -11,7 +11,8 @@ use grey_taskfile::WantedEnvironment;
 
 use super::builder::{Mode, Site, not_built};
 use super::placement::suitable;
-use super::recipe::{Built, Evidence, wrong};
+use super::recipe::{Built, Evidence};
+use super::source::wrong;
 use crate::error::Error;
 use crate::files::upload;
 use crate::system::cache_directory;
@@ -61,7 +62,9 @@ pub(super) async fn send(wanted: &WantedEnvironment, rehashes: bool, site: Site<
         project: wanted.project.as_ref().and_then(|project| project.canonicalize().ok()),
         python: Some(found.python_version),
         source: found.prefix,
+        has_packages: true,
         evidence: Evidence { gaps: vec!["it is `local`".to_owned()], ..Evidence::default() },
+        ..Built::default()
     })
 }
 

@@ -7,6 +7,17 @@ use grey_request::{named_partition, worker_set};
 /// The architecture for which most packages exist.
 const COMMON_ARCHITECTURE: &str = "x86_64";
 
+/// Whether a task on a local cluster sees the user's files and programs.
+pub(crate) fn sees_this_machine(task: &TaskRequest) -> bool {
+    let is_full =
+        task.constraints.as_ref().is_some_and(|constraints| constraints.sandbox.as_deref() == Some("full"));
+    !is_full
+        && task.image.is_none()
+        && task.trees.is_empty()
+        && task.mounts.is_empty()
+        && task.network.is_none()
+}
+
 /// The workers that could run a task, as far as their list tells.
 pub(super) fn suitable<'a>(
     task: &'a TaskRequest,

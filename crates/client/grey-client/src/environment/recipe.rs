@@ -1,44 +1,58 @@
-//! An environment from a file: finds the file, and builds its layers.
+//! An environment from a file: builds its layers.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use grey_api::{BlobRequest, TaskResult};
-use grey_environment::installed::Installed;
+use grey_environment::installed::{Installed, Versions};
 use grey_environment::project::{NEEDS, ProjectBuild};
 use grey_environment::{
-    Audit, Auditor, Choices, Doubt, EarlierPython, GpuDetection, Kind, Plan, REPORT_FILE, RESOLUTION_FILE,
-    Report, Selection, Settings, SignedBuild, Source,
+    Choices, Content, Doubt, EarlierPython, GpuDetection, Kind, LOCK_FILE, PREFERENCES_FILE, Plan,
+    REPORT_FILE, RESOLUTION_FILE, Report, Settings, Source,
 };
 use grey_files::Walk;
-use grey_inputs::Inputs;
-use grey_proof::Digest;
-use grey_taskfile::{EnvironmentChoice, WantedEnvironment};
+use grey_taskfile::WantedEnvironment;
 use serde::Serialize;
 
-use super::builder::{Builder, Mode, Site};
-use super::progress::end_of;
-use super::versions::{Record, have_changed};
+use super::builder::{Builder, Mode, Site, output_of};
+use super::source::{choices, is_sent, walk_of, wrong};
+use super::versions::{Preferences, Record, have_changed};
 use crate::error::Error;
-use crate::files::upload;
-use crate::outcome::outcome;
 use crate::system::cache_directory;
 use crate::units::{shown_size, shown_time};
 use crate::{NoticeKind, Reporter, harmless};
 
 /// An environment that the cluster has.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Default, Serialize)]
 pub struct Built {
     pub environment_layers: Vec<BlobRequest>,
     pub architecture: Option<String>,
     /// The directory that tasks must get as their project, if a layer has its packages.
     pub project: Option<PathBuf>,
     pub python: Option<String>,
-    /// The lock file, or the directory of the local environment.
+    /// The lock file, the directory of the local environment, or the project of a setup.
     pub source: PathBuf,
+    /// Whether its first layer has packages of Python or conda.
+    #[serde(skip)]
+    pub has_packages: bool,
+    #[serde(skip)]
+    pub(super) locking: Locking,
     #[serde(skip)]
     pub evidence: Evidence,
+}
+
+/// Whether a build has a lock file for its packages.
+#[derive(Clone, Default)]
+pub(super) enum Locking {
+    /// It is this output of a task, and belongs into the project at `root`.
+    Offered {
+        root: PathBuf,
+        task: String,
+        number: u32,
+    },
+    Needless,
+    #[default]
+    Impossible,
 }
 
 /// The facts about a build that matter for a bundle.
@@ -52,122 +66,8 @@ pub struct Evidence {
     pub gaps: Vec<String>,
 }
 
-/// A mistake in the user's files or settings.
-pub(super) fn wrong(error: impl std::fmt::Display) -> Error {
-    Error::usage(Vec::from_iter(error.to_string().lines().map(harmless)).join("\n"))
-}
-
 pub fn file_name(path: &Path) -> String {
     harmless(&path.file_name().unwrap_or_default().to_string_lossy())
-}
-
-/// A manifest alone locks nothing, but that of a workspace's member has a lock file above it.
-/// `environment.yml` and `pylock.toml` count only for tasks that ask for an environment.
-fn is_locked(Source { file, root, kind }: &Source) -> bool {
-    let mut above = file.ancestors().take_while(|directory| directory.starts_with(root));
-    !(file.ends_with("pyproject.toml")
-        || file.ends_with("pixi.toml")
-        || matches!(kind, Kind::Conda | Kind::Pylock))
-        || above.any(|directory| directory.join("uv.lock").is_file())
-}
-
-/// The file of a task's environment; `None` if it needs none.
-pub(super) fn source(wanted: &WantedEnvironment, command: &[String]) -> Result<Option<Source>, Error> {
-    let project = wanted.project.as_deref();
-    let found = || Source::find(&wanted.directory, project, command).map_err(wrong);
-    match &wanted.choice {
-        EnvironmentChoice::Local => Ok(None),
-        EnvironmentChoice::IfLocked => {
-            let found =
-                found().map_err(|error| error.hint("`environment = \"none\"` runs tasks without one"))?;
-            Ok(found.filter(is_locked))
-        }
-        EnvironmentChoice::IfAtTop => {
-            let top = project.unwrap_or(&wanted.directory);
-            let found = Source::find(top, Some(top), &[]).map_err(wrong);
-            found.map_err(|error| error.hint("--environment none runs the task without one"))
-        }
-        EnvironmentChoice::Auto => found()?.map(Some).ok_or_else(|| {
-            let directory = wanted.directory.canonicalize().unwrap_or_default();
-            wrong(format!(
-                "there is no uv.lock, pixi.lock or requirements.txt, nor another file of packages, for {}",
-                directory.display()
-            ))
-            .hint("`uv lock` writes one; --environment also takes the path of a file, `local` or `none`")
-        }),
-        EnvironmentChoice::File(file) => {
-            let real = file.canonicalize().map_err(|error| {
-                wrong(format!("cannot read the environment {}: {error}", file.display())).hint(
-                    "an environment is `auto`, `local`, `none` or the path of a file; --env sets a variable",
-                )
-            })?;
-            let around = project
-                .filter(|project| project.canonicalize().is_ok_and(|project| real.starts_with(project)));
-            Source::at(file, around).map(Some).map_err(wrong)
-        }
-    }
-}
-
-fn selection(wanted: &WantedEnvironment) -> Selection {
-    Selection {
-        extras: wanted.extras.clone(),
-        groups: wanted.groups.clone(),
-        all_packages: wanted.all_packages,
-    }
-}
-
-fn choices(wanted: &WantedEnvironment) -> Choices {
-    let WantedEnvironment { python, index_strategy, tools, .. } = wanted.clone();
-    Choices { selection: selection(wanted), python, index_strategy, tools, earlier: None }
-}
-
-/// The walk that finds the files for the builds of a project.
-fn walk_of(walk: &Walk, is_sent: bool) -> Walk {
-    Walk { is_confined: walk.is_confined || !is_sent, ..walk.clone() }
-}
-
-/// Compares the builds of some layers with the files of a source. No setting of this machine counts.
-pub(super) fn audit(
-    source: &Source,
-    wanted: &WantedEnvironment,
-    walk: &Walk,
-    layers: &[Digest],
-    builds: &[SignedBuild],
-    documents: &BTreeMap<Digest, Vec<u8>>,
-) -> Result<Audit, Error> {
-    let has_project = is_sent(source, wanted);
-    let walk = &walk_of(walk, has_project);
-    // No build makes the layer of launchers. Its bytes follow from the source, so they must never change.
-    let launchers = grey_environment::launchers(source, &selection(wanted), has_project).ok();
-    let launchers = Vec::from_iter(launchers.map(|archive| Digest::of(&archive)));
-    let layers = layers.strip_suffix(launchers.as_slice()).unwrap_or(layers);
-    Auditor { source, choices: &choices(wanted), walk, has_project, builds, documents }
-        .audit(layers)
-        .map_err(wrong)
-}
-
-/// Whether tasks get the project of their environment's source.
-fn is_sent(source: &Source, wanted: &WantedEnvironment) -> bool {
-    wanted
-        .project
-        .as_ref()
-        .is_some_and(|project| project.canonicalize().is_ok_and(|real| real == source.root))
-}
-
-/// Uploads the layer for scripts that start their own environment.
-pub(super) async fn send_launchers(
-    source: &Source,
-    wanted: &WantedEnvironment,
-    site: Site<'_>,
-) -> Result<BlobRequest, Error> {
-    let archive =
-        grey_environment::launchers(source, &selection(wanted), is_sent(source, wanted)).map_err(wrong)?;
-    let mut inputs = Inputs::default();
-    let layer = inputs.add_bytes(archive);
-    if site.mode != Mode::LookUp {
-        upload::send(&inputs, site.client, site.reporter).await?;
-    }
-    Ok(layer)
 }
 
 /// The steps that make an environment.
@@ -177,6 +77,8 @@ pub(super) struct Recipe<'a> {
     /// Finds the dependencies that only the project's code can tell, as with `setup.py`.
     metadata: Option<ProjectBuild>,
     project: Option<ProjectBuild>,
+    /// The versions in the user's environment, if the source leaves any open.
+    installed: Option<Versions>,
 }
 
 impl<'a> Recipe<'a> {
@@ -190,25 +92,23 @@ impl<'a> Recipe<'a> {
     ) -> Result<Recipe<'a>, Error> {
         let earlier = Record::of_python(&source.file).read().filter(|_| !refreshes);
         let earlier = earlier.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let choices = Choices { earlier, ..choices(wanted) };
+        let active = Installed::active(source.home()).filter(|_| source.kind != Kind::Script);
+        // `uv run` ignores an environment that is active elsewhere.
+        let is_of_uv_lock = source.kind == Kind::Uv && source.is_locked();
+        let installed_python = if is_of_uv_lock { None } else { active.as_ref().and_then(Installed::python) };
+        let choices =
+            Choices { earlier, installed_python: installed_python.map(str::to_owned), ..choices(wanted) };
         let settings = Settings::of_user(is_local_cluster).map_err(wrong)?;
-        let mut plan = grey_environment::plan(source, &choices, &settings).map_err(wrong)?;
-        let is_of_uv_lock = source.kind == Kind::Uv && is_locked(source);
-        if !is_of_uv_lock && !matches!(wanted.choice, EnvironmentChoice::File(_)) {
-            plan.warnings.extend(source.better_files().first().map(|other| {
-                format!(
-                    "the environment comes from {}, not from {other}; name either in --environment or in the project's defaults",
-                    file_name(&source.file)
-                )
-            }));
-        }
+        let plan = grey_environment::plan(source, &choices, &settings).map_err(wrong)?;
+        let is_open = !plan.has_lock && source.kind != Kind::Pixi;
+        let installed = active.filter(|_| is_open).map(|active| active.versions(source.kind));
         let is_sent = is_sent(source, wanted);
         let notes = cache_directory().map(|cache| cache.join("builds"));
         let walk = &walk_of(walk, is_sent);
         let with_code = |step| ProjectBuild::plan(source, step, walk, notes.as_deref()).map_err(wrong);
         let metadata = plan.metadata.clone().map(with_code).transpose()?;
         let project = plan.project.clone().filter(|_| is_sent).map(with_code).transpose()?;
-        Ok(Recipe { source, plan, metadata, project })
+        Ok(Recipe { source, plan, metadata, project, installed })
     }
 
     /// Builds have no GPU, so a tool that looks for one would choose packages for CPUs.
@@ -229,7 +129,7 @@ impl<'a> Recipe<'a> {
         Ok(())
     }
 
-    pub(super) async fn build(mut self, mut builder: Builder<'_>) -> Result<Built, Error> {
+    pub(super) async fn build(mut self, builder: &mut Builder<'_>) -> Result<Built, Error> {
         let reporter = builder.site.reporter;
         let begun = Instant::now();
         self.plan
@@ -239,13 +139,13 @@ impl<'a> Recipe<'a> {
         let mut files = self.plan.files.clone();
         let runs_backends = self.metadata.is_some() || self.project.is_some();
         if let Some(metadata) = self.metadata.take() {
-            files.extend(self.build_project(metadata, &mut builder).await?);
+            files.extend(self.build_project(metadata, builder).await?);
         }
-        let report = self.build_packages(&mut builder).await?;
+        let (report, locking) = self.build_packages(builder).await?;
         let project = self.project.take();
         let root = project.as_ref().map(|_| self.source.root.clone());
         if let Some(project) = project {
-            files.extend(self.build_project(project, &mut builder).await?);
+            files.extend(self.build_project(project, builder).await?);
         }
         let doubts = self.plan.doubts(&report, runs_backends).into_iter();
         let mut gaps = Vec::from_iter(doubts.map(|(Doubt::Build(text) | Doubt::Packages(text))| text));
@@ -265,19 +165,30 @@ impl<'a> Recipe<'a> {
             ));
         }
         Ok(Built {
-            environment_layers: builder.layers,
-            architecture: builder.placement.architecture,
             project: root,
             python: report.python,
             source: self.source.file.clone(),
-            evidence: Evidence { builds: builder.accepted, files, gaps },
+            has_packages: true,
+            locking,
+            evidence: Evidence { builds: Vec::new(), files, gaps },
+            ..Built::default()
         })
     }
 
-    async fn build_packages(&self, builder: &mut Builder<'_>) -> Result<Report, Error> {
-        let (step, Site { mode, reporter, .. }) = (&self.plan.packages, builder.site);
+    async fn build_packages(&self, builder: &mut Builder<'_>) -> Result<(Report, Locking), Error> {
+        let Site { mode, reporter, .. } = builder.site;
         let earlier_builds = builder.builds;
-        let record = Record::of_resolution(&self.source.root, builder.digest_of(&self.plan.requirements)?);
+        let mut step = self.plan.packages.clone();
+        let mut requirements = self.plan.requirements.clone();
+        let subject = builder.digest_of(&requirements)?;
+        let preferences = Preferences::choose(&self.source.root, subject, self.installed.as_ref(), mode);
+        if let Some(versions) = &preferences.versions {
+            let input = Content::Bytes(serde_json::to_vec(versions).unwrap_or_default());
+            step.inputs.insert(PREFERENCES_FILE.to_owned(), input.clone());
+            requirements.insert(PREFERENCES_FILE.to_owned(), input);
+        }
+        let step = &step;
+        let record = Record::of_resolution(&self.source.root, builder.digest_of(&requirements)?);
         let kept = record.read().filter(|_| mode != Mode::Refresh);
         let result = match &kept {
             Some(resolution) => builder.run_resolved(step, resolution.clone()).await?,
@@ -297,10 +208,13 @@ impl<'a> Recipe<'a> {
         if kept.is_none() {
             builder.read(&result, RESOLUTION_FILE).await?.inspect(|resolution| record.write(resolution));
         }
-        let report: Report = serde_json::from_slice(
+        let mut report: Report = serde_json::from_slice(
             &builder.read(&result, REPORT_FILE).await?.unwrap_or_default(),
         )
         .map_err(|error| Error::failed(format!("the report of {} is damaged: {error}", result.task)))?;
+        preferences.remember(&report);
+        // The user knows the versions that are installed here.
+        report.resolved.retain(|package| !preferences.has(package));
         report_versions(
             &report,
             have_changed(&self.source.file, &report.resolved) || kept.is_none(),
@@ -314,7 +228,16 @@ impl<'a> Recipe<'a> {
         if record.read().as_ref() != Some(&bytes) {
             record.write(&bytes);
         }
-        Ok(report)
+        let locking = match output_of(&result, LOCK_FILE) {
+            Some(file) => Locking::Offered {
+                root: self.source.root.clone(),
+                task: result.task.clone(),
+                number: file.number,
+            },
+            None if self.plan.has_lock => Locking::Needless,
+            None => Locking::Impossible,
+        };
+        Ok((report, locking))
     }
 
     /// Says why the packages may not be those that the user expects.
@@ -334,13 +257,6 @@ impl<'a> Recipe<'a> {
                 reporter.note(&harmless(&format!("not checked against a hash: {}", unchecked.join(" "))));
             }
             _ => {}
-        }
-        let is_comparable = self.source.kind != Kind::Script && report.unchecked.is_some();
-        let active = is_comparable.then(|| Installed::active(self.source.home())).flatten();
-        if let Some((active, difference)) =
-            active.as_ref().and_then(|one| Some((one, one.difference(report)?)))
-        {
-            warn(&format!("{} has other packages than the task: {difference}", file_name(&active.prefix)));
         }
     }
 
@@ -376,31 +292,9 @@ impl<'a> Recipe<'a> {
         }
     }
 
-    /// Reports the tool's own error, and returns Grey's.
     async fn failure(&self, builder: &Builder<'_>, result: &TaskResult) -> Error {
-        let said = end_of(builder.site.client, result, grey_api::StreamName::Stderr).await;
-        let reporter = builder.site.reporter;
-        reporter.build_log(&said);
-        self.plan.hints.iter().for_each(|hint| reporter.notify(NoticeKind::Failure, &harmless(hint)));
-        let is_offline =
-            ["connect", "dns", "cannot download"].iter().any(|word| said.to_lowercase().contains(word));
-        let remedy = match (result.outcome.as_str(), builder.placement.network.as_deref()) {
-            ("out_of_memory", _) => "a larger --memory also counts for the build; ",
-            ("output_limit", _) => {
-                "it must fit on the worker's disk, and into half of your free storage quota; "
-            }
-            (_, Some("internet")) if is_offline => {
-                "--environment-network host reaches a private index, and --environment local needs no network; "
-            }
-            _ if is_offline => "for workers without a network, use --environment local; ",
-            _ => "",
-        };
-        let (file, task) = (file_name(&self.source.file), &result.task);
-        let message = Some(harmless(&result.message))
-            .filter(|message| !message.is_empty() && result.outcome != "exited");
-        let end = message.map_or_else(|| format!(" {}", outcome(result)), |message| format!(": {message}"));
-        Error::failed(format!("the environment of {file} was not built: {task}{end}"))
-            .hint(format!("{remedy}`grey logs {task}` has all output"))
+        let subject = format!("the environment of {}", file_name(&self.source.file));
+        builder.failure(&subject, result, &self.plan.hints).await
     }
 }
 

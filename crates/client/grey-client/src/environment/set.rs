@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_api::{BlobRequest, Client, JobRequest, TaskRequest, calls};
-use grey_environment::{Audit, Kind, SignedBuild, Source};
+use grey_environment::{Additions, Audit, Kind, SignedBuild, Source};
 use grey_files::Walk;
 use grey_proof::Digest;
 use grey_taskfile::{EnvironmentChoice, Prepared, WantedEnvironment};
 
+use super::audit::Comparison;
 use super::builder::{Builder, Mode, Site};
-use super::recipe::{self, Built, Recipe};
-use super::{local, placement};
+use super::layers::Layers;
+use super::recipe::{Built, Recipe};
+use super::{local, placement, source};
 use crate::connection::session::Target;
 use crate::error::Error;
 use crate::files::local_inputs::Reading;
@@ -27,8 +29,10 @@ pub struct BuildSettings {
 
 /// An environment, and the tasks that get it.
 struct Shared {
-    /// `None` for the one on this machine.
+    /// `None` for the one on this machine, and for a setup alone.
     source: Option<Source>,
+    /// The command of its first task.
+    command: Vec<String>,
     walk: Walk,
     /// Positions in the job.
     tasks: Vec<usize>,
@@ -36,8 +40,8 @@ struct Shared {
 
 /// The environments that the tasks of a job ask for, and do not have yet.
 pub struct Environments {
-    /// By the wish and the file that it leads to, which depends on the command for a script with inline metadata.
-    all: BTreeMap<(WantedEnvironment, Option<PathBuf>), Shared>,
+    /// By the wish and the file that it leads to, which can depend on the command.
+    all: BTreeMap<(WantedEnvironment, Option<(PathBuf, Additions)>), Shared>,
     rehashes: bool,
     is_like_shell: bool,
 }
@@ -45,31 +49,38 @@ pub struct Environments {
 impl Environments {
     /// Checks the sources of the environments that a job asks for.
     pub fn of(prepared: &Prepared, reading: &Reading) -> Result<Environments, Error> {
-        let mut found = Environments {
-            all: BTreeMap::new(),
-            rehashes: reading.rehashes(),
-            is_like_shell: prepared.is_like_shell,
-        };
-        for (position, wanted) in &prepared.environments {
-            let command = prepared.request.tasks.get(*position).map_or(&[][..], |task| &task.command);
-            let walk = || prepared.inputs.walk_of(wanted.project.as_deref().unwrap_or(Path::new("")));
-            found.add((*position, command), wanted, walk)?;
-        }
-        Ok(found)
+        Environments::find(prepared, reading.rehashes(), true)
     }
 
-    fn add(
-        &mut self,
-        (position, command): (usize, &[String]),
-        wanted: &WantedEnvironment,
-        walk: impl FnOnce() -> Walk,
-    ) -> Result<(), Error> {
-        let source = recipe::source(wanted, command)?;
-        if source.is_some() || wanted.choice == EnvironmentChoice::Local {
-            let shared = self.all.entry((wanted.clone(), source.as_ref().map(|source| source.file.clone())));
-            shared.or_insert_with(|| Shared { source, walk: walk(), tasks: Vec::new() }).tasks.push(position);
+    /// The same for a verdict, which depends only on the files.
+    pub fn of_files(prepared: &Prepared) -> Result<Environments, Error> {
+        Environments::find(prepared, false, false)
+    }
+
+    fn find(prepared: &Prepared, rehashes: bool, follows_shell: bool) -> Result<Environments, Error> {
+        let mut all = BTreeMap::new();
+        for (position, wanted) in &prepared.environments {
+            let command = prepared.request.tasks.get(*position).map_or(&[][..], |task| &task.command);
+            let source = source::find(wanted, command, follows_shell)?;
+            let is_of_machine = match &wanted.choice {
+                EnvironmentChoice::Local => true,
+                // The shell's variables lead to it. Only a path in the project needs a layer.
+                EnvironmentChoice::InPlace(prefix) => prefix.starts_with(source::root_of(wanted)),
+                _ => false,
+            };
+            if source.is_none() && !is_of_machine && wanted.setup.is_none() {
+                continue;
+            }
+            let found = source.as_ref().map(|source| (source.file.clone(), source.additions.clone()));
+            let shared = all.entry((wanted.clone(), found)).or_insert_with(|| Shared {
+                source,
+                command: command.to_vec(),
+                walk: prepared.inputs.walk_of(wanted.project.as_deref().unwrap_or(Path::new(""))),
+                tasks: Vec::new(),
+            });
+            shared.tasks.push(*position);
         }
-        Ok(())
+        Ok(Environments { all, rehashes, is_like_shell: prepared.is_like_shell })
     }
 
     /// Builds them for this minor version of Python. Conda and pixi take theirs from their dependencies.
@@ -91,12 +102,23 @@ impl Environments {
     /// Checks their files and names them, without a cluster.
     pub fn describe(&self, target: &Target, reporter: &dyn Reporter) -> Result<(), Error> {
         for ((wanted, _), Shared { source, walk, .. }) in &self.all {
-            let path = match source {
-                Some(source) => Recipe::read(source, wanted, walk, target.is_local(), false)
-                    .map(|_| source.file.clone())?,
-                None => local::find(wanted, false)?.prefix,
+            let path = match (source, &wanted.choice) {
+                (Some(source), _) => {
+                    Recipe::read(source, wanted, walk, target.is_local(), false)?;
+                    Some(source.file.clone())
+                }
+                (None, EnvironmentChoice::Local) => Some(local::find(wanted, false)?.prefix),
+                (None, EnvironmentChoice::InPlace(prefix)) => Some(prefix.clone()),
+                (None, _) => None,
             };
-            reporter.note(&format!("the environment comes from {}", harmless(&path.display().to_string())));
+            if let Some(path) = path {
+                reporter
+                    .note(&format!("the environment comes from {}", harmless(&path.display().to_string())));
+            }
+            if let Some(setup) = &wanted.setup {
+                reporter
+                    .note(&format!("tasks get the files of `{}`", harmless(&source::setup_of(setup).line())));
+            }
         }
         Ok(())
     }
@@ -116,7 +138,7 @@ impl Environments {
     }
 
     /// Compares the builds of some layers with the environment that has this stand-in, and returns its file, too. `None`
-    /// for the environment of this machine.
+    /// for the environment of this machine, unless it has a setup.
     pub fn audit(
         &self,
         own: &Digest,
@@ -125,10 +147,11 @@ impl Environments {
         documents: &BTreeMap<Digest, Vec<u8>>,
     ) -> Result<Option<(PathBuf, Audit)>, Error> {
         let found = self.all.iter().enumerate().find(|(number, _)| stand_in(*number) == *own);
-        let Some((_, ((wanted, _), Shared { source: Some(source), walk, .. }))) = found else {
+        let Some((_, ((wanted, _), Shared { source, command, walk, .. }))) = found else { return Ok(None) };
+        if source.is_none() && wanted.setup.is_none() {
             return Ok(None);
-        };
-        Ok(Some((source.file.clone(), recipe::audit(source, wanted, walk, layers, builds, documents)?)))
+        }
+        Comparison { wanted, command, walk, builds, documents }.run(source.as_ref(), layers).map(Some)
     }
 
     /// Builds the environments that the cluster lacks, and gives the tasks their layers. Images must have been sent.
@@ -177,8 +200,9 @@ impl Environments {
         let capacity = client.call(calls::get_capacity().tenant(request.tenant.as_deref())).await?;
         let (tenant, allows_host_network, mut all) = (&capacity.tenant, capacity.host_network, Vec::new());
         let site = Site { target, client, tenant, allows_host_network, mode, reporter };
-        for ((wanted, _), Shared { source, walk, tasks }) in &self.all {
-            if source.is_none() && !(wanted.extras.is_empty() && wanted.groups.is_empty()) {
+        for ((wanted, _), Shared { source, walk, tasks, .. }) in &self.all {
+            let is_copy = wanted.choice == EnvironmentChoice::Local;
+            if is_copy && !(wanted.extras.is_empty() && wanted.groups.is_empty()) {
                 reporter.notify(
                     NoticeKind::SettingIgnored,
                     "the local environment is sent as it is; extras and groups add nothing to it",
@@ -186,37 +210,30 @@ impl Environments {
             }
             let mut by_placement: Vec<(TaskRequest, Built)> = Vec::new();
             let has_gpus = tasks.iter().filter_map(|position| request.tasks.get(*position)).any(wants_gpu);
+            let layers = Layers {
+                wanted,
+                source: source.as_ref(),
+                walk,
+                has_gpus,
+                has_launchers: self.is_like_shell,
+                rehashes: self.rehashes,
+            };
             for position in tasks {
                 let Some(task) = request.tasks.get_mut(*position) else { continue };
-                let placement = match source {
-                    Some(_) => TaskRequest {
-                        env: settings.variables.clone(),
-                        ..placement::of(task, &capacity, settings.network.as_deref())
-                    },
-                    None => local::check_architecture(task, &capacity).map(|()| TaskRequest::default())?,
-                };
-                let known = by_placement.iter().position(|(known, _)| *known == placement);
-                let built = match (known, source) {
-                    (Some(known), _) => by_placement.swap_remove(known).1,
-                    (None, Some(source)) => {
-                        let recipe =
-                            Recipe::read(source, wanted, walk, target.is_local(), mode == Mode::Refresh)?;
-                        if has_gpus {
-                            recipe.check_for_gpus(reporter)?;
-                        }
-                        let builder = Builder::new(site, placement.clone(), task.memory_bytes);
-                        let mut built = Box::pin(recipe.build(builder)).await?;
-                        if self.is_like_shell {
-                            built
-                                .environment_layers
-                                .push(recipe::send_launchers(source, wanted, site).await?);
-                        }
-                        built
-                    }
-                    (None, None) => local::send(wanted, self.rehashes || mode == Mode::Refresh, site).await?,
+                if is_copy {
+                    local::check_architecture(task, &capacity)?;
+                }
+                let mut placement = TaskRequest::default();
+                if source.is_some() || wanted.setup.is_some() {
+                    placement = placement::of(task, &capacity, settings.network.as_deref());
+                    placement.env.clone_from(&settings.variables);
+                }
+                let built = match by_placement.iter().position(|(known, _)| *known == placement) {
+                    Some(known) => by_placement.swap_remove(known).1,
+                    None => layers.get(Builder::new(site, placement.clone(), task.memory_bytes)).await?,
                 };
                 task.environment_layers.clone_from(&built.environment_layers);
-                task.architecture.clone_from(&built.architecture);
+                task.architecture = built.architecture.clone().or(task.architecture.take());
                 by_placement.push((placement, built));
             }
             all.extend(by_placement.into_iter().map(|(_, built)| built));

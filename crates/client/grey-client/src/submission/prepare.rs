@@ -11,7 +11,8 @@ use super::env_file::EnvFile;
 use super::unsent;
 use super::variables::Shell;
 use crate::connection::session::Target;
-use crate::decisions::{Answer, Question, Subject, ask, record, screen, settling_command};
+use crate::decisions::{Answer, Question, Subject, ask, record, unanswered};
+use crate::environment;
 use crate::error::{Error, REFUSED};
 use crate::files::local_inputs::Reading;
 use crate::{Progress, Reporter, harmless};
@@ -50,15 +51,17 @@ struct Answers {
     files: BTreeMap<PathBuf, Decided>,
     granted: BTreeSet<String>,
     withheld: BTreeSet<String>,
-    /// All questions that have an answer, by project and name.
-    settled: BTreeSet<(PathBuf, String)>,
+    /// All answers, by the project and the name of their question.
+    settled: BTreeMap<(PathBuf, String), Answer>,
 }
 
 impl Answers {
     /// Returns whether the job changes by this answer.
     fn add(&mut self, question: &Question, answer: Answer) -> bool {
-        self.settled.insert((question.project.clone(), question.name()));
+        self.settled.insert((question.project.clone(), question.name()), answer);
         match &question.subject {
+            // Without a setup, the packages on this machine need a decision.
+            Subject::Setup { .. } | Subject::Environment { .. } => return true,
             Subject::Variable { name, .. } => {
                 let names = if answer == Answer::Leave { &mut self.withheld } else { &mut self.granted };
                 names.insert(name.clone());
@@ -114,9 +117,14 @@ impl Preparation<'_> {
                 return Err(Error { exit_status: REFUSED, ..Error::failed(harmless(&remark.to_string())) }
                     .hint("add its path to .greyignore if tasks do not need it, or send it as a symlink with --keep-links"));
             }
+            let of_packages = environment::decide(&mut prepared, self.target.is_local(), &answers.settled)?;
             let (shell_variables, mut questions) = self.add_variables(&mut prepared, &answers)?;
-            questions
-                .retain(|question| !answers.settled.contains(&(question.project.clone(), question.name())));
+            questions.retain(|question| {
+                !answers.settled.contains_key(&(question.project.clone(), question.name()))
+            });
+            let has_setup = prepared.environments.iter().any(|(_, wanted)| wanted.setup.is_some());
+            questions.extend(of_packages);
+            environment::drop_needless(&mut questions, has_setup);
             if !self.settle(&prepared, questions, &mut answers, reporter)? {
                 return Ok(Ready { prepared, shell_variables });
             }
@@ -163,7 +171,13 @@ impl Preparation<'_> {
         for question in questions {
             // `--ignored leave` also keeps back what Grey would send by itself.
             let is_left = self.answer == Some(Answer::Leave) && !question.is_about_link();
-            let answer = if is_left { self.answer } else { rules.answer(&question)?.or(self.answer) };
+            let answer = match question.subject {
+                // `--ignored` is about the things of this machine, and accepts no command.
+                Subject::Setup { lock: None, .. } => None,
+                Subject::Setup { lock: Some(_), .. } => self.answer.and(Some(Answer::Leave)),
+                _ if is_left => self.answer,
+                _ => rules.answer(&question)?.or(self.answer),
+            };
             match answer {
                 Some(answer) => has_changed |= answers.add(&question, answer),
                 None => open.push(question),
@@ -178,11 +192,7 @@ impl Preparation<'_> {
         open.retain(|question| Some(&question.project) == project.as_ref());
         let proposed = Vec::from_iter(open.iter().map(|question| question.proposal(self.target.is_local())));
         let Some(given) = ask(&open, &proposed, reporter) else {
-            let message = format!("tasks get these only if you say so:{}", screen(&open, &proposed));
-            return Err(Error { exit_status: REFUSED, ..Error::failed(message) }.hint(format!(
-                "to record these answers: {}\n  or decide for one command, with --ignored send or --ignored leave, or GREY_IGNORED",
-                settling_command(&open, &proposed)
-            )));
+            return Err(unanswered(&open, &proposed));
         };
         let mut files = BTreeSet::new();
         for (question, answer) in open.iter().zip(given) {

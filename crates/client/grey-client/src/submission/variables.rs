@@ -7,8 +7,9 @@ use grey_api::TaskRequest;
 use grey_files::{Exclusions, PROJECT_MARK};
 use grey_inputs::{Inputs, mentions};
 use grey_taskfile::variables::{Meaning, is_assigned, is_credential, is_neutral, meaning};
-use grey_taskfile::{Kind, Prepared};
+use grey_taskfile::{EnvironmentChoice, Kind, Prepared};
 
+use crate::environment::sees_this_machine;
 use crate::error::Error;
 use crate::harmless;
 
@@ -66,8 +67,12 @@ impl Shell {
         granted: &BTreeSet<String>,
         withheld: &BTreeSet<String>,
     ) -> Result<Passed, Error> {
-        let with_environment =
-            BTreeSet::from_iter(prepared.environments.iter().map(|(position, _)| *position));
+        let mut with_environment = BTreeSet::new();
+        for (position, wanted) in &prepared.environments {
+            if !matches!(wanted.choice, EnvironmentChoice::None | EnvironmentChoice::InPlace(_)) {
+                with_environment.insert(*position);
+            }
+        }
         let mut passed = Passed::default();
         let mut searched = Searched::default();
         let tasks = prepared.request.tasks.iter_mut().zip(&prepared.facts);
@@ -146,16 +151,6 @@ impl Shell {
         }
         parts.join(":")
     }
-}
-
-fn sees_this_machine(task: &TaskRequest) -> bool {
-    let is_full =
-        task.constraints.as_ref().is_some_and(|constraints| constraints.sandbox.as_deref() == Some("full"));
-    !is_full
-        && task.image.is_none()
-        && task.trees.is_empty()
-        && task.mounts.is_empty()
-        && task.network.is_none()
 }
 
 /// The variables in the scripts that commands name. The tasks of a job tend to have the same.

@@ -24,7 +24,7 @@ pub struct Event {
     pub data: Json,
 }
 
-/// What a follower has to tell.
+/// The news of a follower.
 #[derive(Debug)]
 pub enum Heard {
     /// A server has accepted the stream.

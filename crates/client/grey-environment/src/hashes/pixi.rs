@@ -1,6 +1,6 @@
 //! The hashes in `pixi.lock`. Pixi checks a package only if its entry has one.
 
-use crate::source::is_archive;
+use crate::pip_syntax::is_archive;
 
 /// An entry of the list `packages`.
 #[derive(Default)]

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use super::markers::{self, Platform};
 use super::{ReadFile, is_same_version, is_strong};
+use crate::pip_syntax::{is_archive, lines, split_option};
 use crate::recipe::{Kind, PIP_SECTION_FILE, Recipe};
-use crate::source::is_archive;
-use crate::source::requirements::{lines, split_option};
 use crate::text;
 
 /// A line that asks for a package, or constrains one.

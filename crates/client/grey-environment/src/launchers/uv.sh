@@ -1,22 +1,22 @@
 #!/bin/sh
-# Stands for uv in a task, whose environment is built and read-only.
-refuse() {
-  echo "grey: $1" >&2
-  exit 2
-}
+# Stands for uv in a task.
+# shellcheck source=/dev/null
+. "@PREFIX@/common.sh"
 
 subcommand=
+is_value=
 for word; do
-  case $word in -q | --quiet | --offline | --no-progress) ;; *) subcommand=$word; break ;; esac
+  case $is_value$word in
+    --color | --cache-dir) is_value=yes: ;;
+    yes:*) is_value= ;;
+    -q* | --quiet | -v* | --verbose | --color=* | --cache-dir=* | -n | --no-cache | --offline | --no-progress) ;;
+    *) subcommand=$word; break ;;
+  esac
 done
 case $subcommand in
   run | sync) ;;
   *)
-    IFS=:
-    for directory in $PATH; do
-      # shellcheck disable=SC3013 # Every shell of Linux has -ef.
-      if [ -x "$directory/uv" ] && ! [ "$directory/uv" -ef "$0" ]; then exec "$directory/uv" "$@"; fi
-    done
+    if real=$(real_program uv); then exec "$real" "$@"; fi
     refuse "a task has only \`uv run\` and \`uv sync\`, but not \`uv $subcommand\`; change the packages on your machine"
     ;;
 esac
@@ -26,18 +26,20 @@ shift
 python=
 while [ $# != 0 ]; do
   option=$1
-  case $option in --extra | --group) [ $# = 1 ] || { option=$1=$2; shift; } ;; esac
+  case $option in --extra | --group | --color) [ $# = 1 ] || { option=$1=$2; shift; } ;; esac
   case $option in
     --) shift; break ;;
-    -q | --quiet | --frozen | --locked | --no-sync | --offline | --active | --dev | --group=dev | --no-progress | --no-cache) ;;
+    -q* | --quiet | -v* | --verbose | --color=* | --no-progress | -n | --no-cache | --offline) ;;
+    --frozen | --locked | --no-sync | --active | --dev | --group=dev) ;;
     -s | --script) python=script ;;
     -m | --module) python=module ;;
     -) break ;;
+    --extra=* | --group=*)
+      is_selected "$option" || refuse "the task lacks the packages of \`uv $subcommand $option\`; give grey the same flag"
+      ;;
     -*)
-      case " $GREY_UV_OPTIONS :$option" in
-        *" $option "* | *" --all-extras "*:--extra=* | *" --all-groups "*:--group=*) ;;
-        *) refuse "\`uv $subcommand $option\` is not possible in a task; choose its packages with flags of grey such as --extra, and its variables with --env-file" ;;
-      esac
+      is_selected "$option" ||
+        refuse "\`uv $subcommand $option\` is not possible in a task; choose its packages with flags of grey such as --extra, and its variables with --env-file"
       ;;
     *) break ;;
   esac
@@ -53,22 +55,9 @@ done
 if [ "$python" != module ] && [ -f "${1-}" ] && grep -q '^# /// script' -- "$1"; then
   source=$1
 else
-  source=$PWD
-  while ! grep -Eqs '^\[(project|tool.uv.workspace)]' "$source/pyproject.toml" && [ "${source#"$GREY_PROJECT"/}" != "$source" ]; do
-    source=${source%/*}
-  done
-  source=$source/pyproject.toml
-  grep -Eqs '^\[(project|tool.uv.workspace)]' "$source" || source=
+  source=$(nearest pyproject.toml '^\[(project|tool.uv.workspace)]')
+  [ -z "$source" ] || ! [ -f "${source%/*}/uv.lock" ] || must_be_own_tool uv uv.lock
 fi
-is_built() (
-  set -f
-  IFS=:
-  for built in $GREY_UV_SOURCES; do
-    # shellcheck disable=SC3013
-    if [ "$1" -ef "$GREY_PROJECT/$built" ]; then return 0; fi
-  done
-  return 1
-)
 [ -z "$source" ] || is_built "$source" ||
   refuse "\`uv $subcommand\` would use the packages of ${source#"$GREY_PROJECT"/}, which the task does not have; name that file in --environment, or add --all-packages for a workspace"
 
@@ -78,5 +67,6 @@ case $python:$1 in
   module:*) exec python -m "$@" ;;
   script:* | *:-) exec python "$@" ;;
   *.py) [ ! -f "$1" ] || exec python "$@" ;;
+  *) [ ! -f "$1/__main__.py" ] || exec python "$@" ;;
 esac
 exec "$@"

@@ -77,6 +77,8 @@ impl Prefix {
         contents.manifest.paths.insert("PATH".into(), vec![format!("{}/bin", placeholder())]);
         if self.root.join(VENV_MARK).is_file() {
             contents.manifest.variables.insert("VIRTUAL_ENV".into(), placeholder());
+            // Scripts source it.
+            contents.listing.insert("bin/activate", Entry::Text("deactivate() { :; }\n".to_owned()));
             self.add_python(&mut contents)?;
         } else {
             contents.manifest.variables.insert("CONDA_PREFIX".into(), placeholder());

@@ -14,7 +14,7 @@ use super::{files, prefix};
 use crate::error::EnvironmentError;
 use crate::hashes::locks;
 use crate::hashes::requirements::{Requirement, RequirementsFile};
-use crate::source::requirements::lines;
+use crate::pip_syntax::lines;
 use crate::text;
 use crate::tools::{BuildTask, write};
 

@@ -6,10 +6,10 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::error::EnvironmentError;
-use crate::source::is_archive;
+use crate::pip_syntax::is_archive;
 
 /// The sorted entries of a directory. A missing one has none.
-pub(super) fn list(directory: &Path) -> Result<Vec<PathBuf>, EnvironmentError> {
+pub(crate) fn list(directory: &Path) -> Result<Vec<PathBuf>, EnvironmentError> {
     if !directory.is_dir() {
         return Ok(Vec::new());
     }

@@ -1,9 +1,13 @@
 //! Builds the first layer inside of a task: the packages and their Python, without the project's own code.
 
+mod activation;
+mod conda;
+mod conda_lock;
 mod enforcement;
 mod files;
 mod pixi;
 mod poetry;
+mod preferences;
 mod prefix;
 mod python;
 mod relock;
@@ -14,6 +18,7 @@ mod uv;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+pub(crate) use files::list;
 pub(crate) use stubs::read_metadata;
 
 use crate::error::EnvironmentError;
@@ -26,7 +31,8 @@ use crate::tools::{BuildTask, read_json, write};
 pub(crate) fn build(task: &BuildTask) -> Result<(), EnvironmentError> {
     let recipe: Recipe = read_json(&task.inputs.join(RECIPE_FILE))?;
     let (tool, (manifest, mut report)) = match recipe.kind {
-        Kind::Pixi | Kind::Conda => ("pixi", pixi::install(task, &recipe)?),
+        Kind::Pixi => ("pixi", pixi::install(task, &recipe)?),
+        Kind::Conda => ("conda", conda::install(task, &recipe)?),
         Kind::Uv | Kind::Requirements | Kind::Script | Kind::Poetry | Kind::Pylock => {
             ("uv", uv::install(task, &recipe)?)
         }
@@ -45,11 +51,12 @@ pub(crate) fn build(task: &BuildTask) -> Result<(), EnvironmentError> {
     write(&task.out.join(REPORT_FILE), text::json(&report)?)
 }
 
-/// The installed packages for which uv has run a build backend. Its cache has their wheels beside the sources.
+/// The installed packages for which uv or pip has run a build backend. Their caches have the wheels.
 fn built(task: &BuildTask, report: &Report) -> Result<Vec<String>, EnvironmentError> {
     let mut open = files::list(&task.scratch.join("cache"))?;
     open.extend(files::list(&task.scratch.join("pixi-cache/uv-cache"))?);
     open.retain(|path| files::name(path).starts_with("sdists"));
+    open.push(task.scratch.join("home/.cache/pip/wheels"));
     let mut names = BTreeSet::new();
     while let Some(path) = open.pop() {
         match files::name(&path).strip_suffix(".whl").and_then(|stem| stem.split('-').next()) {

@@ -1,60 +1,58 @@
-//! Lets Poetry export its lock file as a requirements file.
+//! Lets Poetry install its lock file.
 
 use std::path::Path;
 
+use super::python;
 use crate::error::EnvironmentError;
 use crate::recipe::Selection;
 use crate::text;
-use crate::tools::{BuildTask, write};
+use crate::tools::BuildTask;
 
-const POETRY: &str = "poetry==2.5.4";
-const PLUGIN: &str = "poetry-plugin-export==1.10.1";
-/// The name of the export in the project's directory.
-pub(super) const EXPORT_FILE: &str = "grey-poetry-export.txt";
+const POETRY: &str = "2.5.4";
+/// Poetry 2 refuses some settings of the projects that Poetry 1 has locked.
+const POETRY_1: &str = "1.8.5";
 
-pub(super) fn export(
+/// Installs the packages of the project in `directory` into a virtual environment. Local directories belong to the
+/// project's layer.
+pub(super) fn install(
     task: &BuildTask,
     directory: &Path,
     selection: &Selection,
+    environment: &Path,
 ) -> Result<(), EnvironmentError> {
-    let venv = task.scratch.join("poetry");
-    // The project's own Python may be too old for Poetry.
-    let python = super::python::search(task, &[">=3.10"], &task.scratch)?;
-    super::python::create_venv(task, &python, &venv)?;
-    eprintln!("Exporting poetry.lock with {POETRY}");
-    let mut uv = task.uv()?;
-    uv.args(["pip", "install", "--quiet", POETRY, PLUGIN, "--python"]).arg(venv.join("bin/python"));
-    task.run(
-        super::python::without_preference(&mut uv).current_dir(&task.scratch).env_remove("UV_REQUIRE_HASHES"),
-    )?;
+    let lock = text::table(&directory.join("poetry.lock"))?;
+    let format = text::strings(text::get(&lock, "metadata.lock-version")).next().unwrap_or_default();
+    let usual = if format.starts_with("1.") || format == "2.0" { POETRY_1 } else { POETRY };
+    let version = task.settings.versions.get("poetry").map_or(usual, String::as_str);
 
-    let mut poetry = std::process::Command::new(venv.join("bin/python"));
-    poetry.args(["-Im", "poetry", "export", "--no-interaction", "--output", EXPORT_FILE]);
+    let own = task.scratch.join("poetry");
+    // The project's own Python may be too old for Poetry.
+    let python = python::search(task, &[">=3.10"], &task.scratch)?;
+    python::create_venv(task, &python, &own)?;
+    eprintln!("Installing poetry.lock with Poetry {version}");
+    let mut uv = task.uv()?;
+    uv.args(["pip", "install", "--quiet", &format!("poetry=={version}"), "--python"])
+        .arg(own.join("bin/python"));
+    for variable in task.settings.files.keys().map(String::as_str).chain(["UV_REQUIRE_HASHES"]) {
+        uv.env_remove(variable);
+    }
+    task.run(python::without_preference(&mut uv).current_dir(&task.scratch))?;
+
+    let mut poetry = task.program(&own.join("bin/poetry"));
+    poetry.args(["install", "--no-interaction", "--no-root", "--no-directory"]);
     poetry.args(selection.groups.iter().map(|name| format!("--with={name}")));
     if selection.extras.iter().any(|name| name == "*") {
         poetry.arg("--all-extras");
     } else {
         poetry.args(selection.extras.iter().map(|name| format!("--extras={name}")));
     }
-    let ran = task.run(poetry.current_dir(directory).env("HOME", task.scratch.join("home")));
-    ran.map_err(|error| match error {
-        EnvironmentError::Tool { status, .. } => {
-            EnvironmentError::Tool { command: format!("{POETRY} export"), status }
+    poetry.current_dir(directory).env("VIRTUAL_ENV", environment).env("POETRY_KEYRING_ENABLED", "false");
+    // Otherwise it would make an environment of its own if the project does not allow this Python.
+    poetry.env("POETRY_VIRTUALENVS_CREATE", "false");
+    task.run(&mut poetry).map_err(|error| match error {
+        EnvironmentError::Tool { command, status } => {
+            EnvironmentError::Tool { command, status: format!("{status}, version {version}") }
         }
         other => other,
-    })?;
-    // Local directories belong to the project's layer.
-    let is_directory = |line: &str| {
-        let location = line.split_whitespace().find(|word| word.starts_with("file://"));
-        location.is_some_and(|location| !crate::source::is_archive(location))
-    };
-    let file = directory.join(EXPORT_FILE);
-    let exported = text::read(&file)?;
-    write(
-        &file,
-        Vec::from_iter(
-            exported.lines().filter(|line| !is_directory(line) && !line.starts_with("--trusted-host")),
-        )
-        .join("\n"),
-    )
+    })
 }

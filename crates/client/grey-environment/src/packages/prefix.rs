@@ -12,7 +12,7 @@ use super::resolution::Commit;
 use super::stubs::STUB_MARK;
 use super::{enforcement, files};
 use crate::error::EnvironmentError;
-use crate::installed::origin;
+use crate::installed::{Installed, origin};
 use crate::layer::{Packer, SITE_HOOK, SITE_HOOK_FILE};
 use crate::step::LAYER_FILE;
 use crate::text::{self, package_name};
@@ -52,7 +52,21 @@ pub(super) fn is_from_uv(record: &Path) -> bool {
     fs::read(record.join("INSTALLER")).is_ok_and(|installer| installer.starts_with(b"uv"))
 }
 
-/// Replaces the stubs by the hook for the project's layer. Returns the packages from uv.
+/// Whether an installer of Python's packages has installed it. Some of conda's packages name none.
+fn is_from_index(record: &Path) -> bool {
+    let installer = fs::read_to_string(record.join("INSTALLER")).unwrap_or_default();
+    ["uv", "pip", "Poetry"].iter().any(|name| installer.starts_with(name))
+}
+
+/// The packages that conda or pixi has taken from a channel.
+pub(super) fn conda_packages(prefix: &Path) -> Vec<Package> {
+    let versions = Installed::at(prefix).map(|installed| installed.conda_packages()).unwrap_or_default();
+    let package =
+        |(name, version)| Package { name, version, commit: None, is_conda: true, is_enforced: false };
+    versions.into_iter().map(package).collect()
+}
+
+/// Replaces the stubs by the hook for the project's layer. Returns the packages that are not conda's.
 pub(super) fn finish_site(prefix: &Path) -> Result<Vec<Package>, EnvironmentError> {
     let Some(site) = site_packages(prefix)? else { return Ok(Vec::new()) };
     write(&site.join(SITE_HOOK_FILE), SITE_HOOK)?;
@@ -66,7 +80,7 @@ pub(super) fn finish_site(prefix: &Path) -> Result<Vec<Package>, EnvironmentErro
         };
         if path.join(STUB_MARK).exists() {
             fs::remove_dir_all(&path).map_err(EnvironmentError::io(&path))?;
-        } else if is_from_uv(&path) {
+        } else if is_from_index(&path) {
             let commit = Commit::of(&origin(&path));
             packages.push(Package {
                 name: package_name(name),

@@ -6,31 +6,35 @@ use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use super::files;
-use super::pixi::CONDA_WORKSPACE;
 use super::prefix::Package;
 use crate::error::EnvironmentError;
 use crate::recipe::{Kind, Recipe};
-use crate::step::RESOLUTION_FILE;
+use crate::step::{LOCK_FILE, Lock, RESOLUTION_FILE};
 use crate::text;
 use crate::tools::{BuildTask, read_json, write};
 
 #[derive(Serialize, Deserialize)]
 enum Resolution {
     /// The lock file that the tool has written, below the project's root.
-    Lock {
-        path: String,
-        content: String,
-        /// The versions for the section `pip` of an `environment.yml`.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pins: Vec<String>,
-    },
-    /// Requirements files and scripts have no lock file. Their versions may not exist for another platform.
+    Lock { path: String, content: String },
+    /// Requirements files, scripts and `environment.yml` have no lock file. Their versions may not exist for another platform.
     Versions {
         platform: String,
         pins: Vec<String>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         commits: Vec<Commit>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        conda: Vec<String>,
     },
+}
+
+/// The versions of an earlier build.
+#[derive(Default)]
+pub(super) struct Pins {
+    /// As constraints of pip.
+    pub python: Vec<String>,
+    /// As specifications of conda.
+    pub conda: Vec<String>,
 }
 
 /// The commit to which a Git URL has led.
@@ -65,32 +69,31 @@ fn platform(python: &str) -> String {
 }
 
 /// Puts an earlier lock file in its place, or returns the earlier versions if they are for this Python.
-pub(super) fn restore(task: &BuildTask, root: &Path, python: &str) -> Result<Vec<String>, EnvironmentError> {
+pub(super) fn restore(task: &BuildTask, root: &Path, python: &str) -> Result<Pins, EnvironmentError> {
     let file = task.inputs.join(RESOLUTION_FILE);
     match file.exists().then(|| read_json(&file)).transpose()? {
-        Some(Resolution::Lock { path, content, pins }) => write(&root.join(path), content).map(|()| pins),
-        Some(Resolution::Versions { platform: earlier, pins, commits }) => {
+        Some(Resolution::Lock { path, content }) => {
+            write(&root.join(path), content).map(|()| Pins::default())
+        }
+        Some(Resolution::Versions { platform: earlier, pins, commits, conda }) => {
             for file in files::texts_below(root)?.iter().filter(|_| !commits.is_empty()) {
                 write(file, commits.iter().fold(text::read(file)?, |text, commit| commit.pin(&text)))?;
             }
-            Ok(if earlier == platform(python) { pins } else { Vec::new() })
+            Ok(if earlier == platform(python) { Pins { python: pins, conda } } else { Pins::default() })
         }
-        None => Ok(Vec::new()),
+        None => Ok(Pins::default()),
     }
 }
 
-/// Writes the output. `root` is the project as the tool has left it.
+/// Writes the output. `root` is the project as the tool has left it, and `conda` has the builds of conda's packages.
 pub(super) fn record(
     task: &BuildTask,
     recipe: &Recipe,
     root: &Path,
     python: &str,
     resolved: &[&Package],
+    conda: Vec<String>,
 ) -> Result<(), EnvironmentError> {
-    let out = task.out.join(RESOLUTION_FILE);
-    if resolved.is_empty() {
-        return write(&out, "");
-    }
     let nearest = |name: &str| {
         let mut paths = Path::new(&recipe.directory).ancestors().map(|directory| directory.join(name));
         paths.find(|path| root.join(path).is_file()).map(|path| path.display().to_string())
@@ -98,40 +101,41 @@ pub(super) fn record(
     let lock = recipe.lock.clone().or_else(|| match recipe.kind {
         Kind::Uv => nearest("uv.lock"),
         Kind::Pixi => nearest("pixi.lock"),
-        Kind::Conda => Some(format!("{CONDA_WORKSPACE}/pixi.lock")),
-        Kind::Requirements | Kind::Script | Kind::Poetry | Kind::Pylock => None,
+        Kind::Requirements | Kind::Script | Kind::Poetry | Kind::Pylock | Kind::Conda => None,
     });
-    let from_index = resolved.iter().filter(|package| !package.is_conda);
-    let mut pins = from_index.map(|package| format!("{}=={}", package.name, package.version)).collect();
+    if let Some(path) = lock.as_ref().filter(|_| recipe.lock.is_none()) {
+        offer_lock(task, path, text::read(&root.join(path))?)?;
+    }
+    let out = task.out.join(RESOLUTION_FILE);
+    if resolved.is_empty() {
+        return write(&out, "");
+    }
     let resolution = match lock {
-        Some(path) => {
-            if recipe.kind != Kind::Conda {
-                pins = Vec::new();
-            }
-            Resolution::Lock { content: text::read(&root.join(&path))?, path, pins }
-        }
+        Some(path) => Resolution::Lock { content: text::read(&root.join(&path))?, path },
         None => {
+            let from_index = resolved.iter().filter(|package| !package.is_conda);
+            let pins = from_index.map(|package| format!("{}=={}", package.name, package.version)).collect();
             let commits = resolved.iter().filter_map(|package| package.commit.clone()).collect();
-            Resolution::Versions { platform: platform(python), pins, commits }
+            Resolution::Versions { platform: platform(python), pins, commits, conda }
         }
     };
     write(&out, text::json(&resolution)?)
 }
 
-/// Adds constraints to the build's copy of a script, because `uv sync` has no flag for them.
-pub(super) fn constrain_script(file: &Path, pins: Vec<String>) -> Result<(), EnvironmentError> {
-    if pins.is_empty() {
-        return Ok(());
-    }
-    let mut metadata = crate::source::script::metadata(file)?;
+/// Writes the output for `grey environment lock`. `path` leads to the lock file from the project's root.
+pub(super) fn offer_lock(task: &BuildTask, path: &str, content: String) -> Result<(), EnvironmentError> {
+    write(&task.out.join(LOCK_FILE), text::json(&Lock { path: path.to_owned(), content })?)
+}
+
+/// Adds constraints to a `pyproject.toml` or to the metadata of a script, because `uv sync` has no flag for them.
+pub(super) fn constrain(metadata: &mut Table, constraints: Vec<String>) {
     let settings = ["tool", "uv"]
         .into_iter()
-        .try_fold(&mut metadata, |table, key| table.entry(key).or_insert(Table::new().into()).as_table_mut());
+        .try_fold(metadata, |table, key| table.entry(key).or_insert(Table::new().into()).as_table_mut());
     let list =
         settings.map(|table| table.entry("constraint-dependencies").or_insert(Value::Array(Vec::new())));
     // Uv refuses other types by itself.
     if let Some(Value::Array(list)) = list {
-        list.extend(pins.into_iter().map(Value::from));
+        list.extend(constraints.into_iter().map(Value::from));
     }
-    write(file, crate::source::script::with_only(&metadata))
 }

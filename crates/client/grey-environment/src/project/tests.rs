@@ -31,7 +31,8 @@ impl Project {
 
     fn build(&self) -> ProjectBuild {
         let root = self.0.path().join("project");
-        let source = Source { kind: Kind::Uv, file: root.join("uv.lock"), root };
+        let source =
+            Source { kind: Kind::Uv, file: root.join("uv.lock"), root, additions: Default::default() };
         let step = CodeStep { packages: [(String::new(), true)].into(), ..CodeStep::default() };
         let notes = self.0.path().join("notes");
         ProjectBuild::plan(&source, step, &Walk::default(), Some(&notes)).unwrap()

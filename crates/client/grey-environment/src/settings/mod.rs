@@ -3,6 +3,8 @@
 //! A project may be somebody else's, and a build runs its code. So a project never chooses which credentials travel:
 //! a build gets only those for hosts that the user's own settings name.
 
+mod known;
+mod pip;
 #[cfg(test)]
 mod tests;
 mod urls;
@@ -11,122 +13,65 @@ mod user;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+pub(crate) use known::PIXI_KEYS;
+use known::{
+    CONDA_KEYS, FILE_VARIABLES, OTHER_CONDA_KEYS, POETRY_KEYS, UV_KEYS, VARIABLES, may_change_packages,
+};
+use pip::PipSettings;
 use toml::{Table, Value};
 pub(crate) use urls::Urls;
-use user::User;
+pub(crate) use user::User;
 
 use crate::error::EnvironmentError;
+use crate::pip_syntax;
 use crate::recipe::{Credentials, Kind, Login, ToolSettings};
 use crate::text;
 
-/// Variables that choose packages or their origin. Others describe the user's machine, or are secrets.
-const VARIABLES: &[&str] = &[
-    "CONDA_OVERRIDE_CUDA",
-    "UV_DEFAULT_INDEX",
-    "UV_EXCLUDE_NEWER",
-    "UV_EXTRA_INDEX_URL",
-    "UV_FIND_LINKS",
-    "UV_FORK_STRATEGY",
-    "UV_FROZEN",
-    "UV_INDEX",
-    "UV_INDEX_STRATEGY",
-    "UV_INDEX_URL",
-    "UV_INSECURE_HOST",
-    "UV_LOCKED",
-    "UV_MANAGED_PYTHON",
-    "UV_NO_BINARY",
-    "UV_NO_BINARY_PACKAGE",
-    "UV_NO_BUILD",
-    "UV_NO_BUILD_PACKAGE",
-    "UV_NO_DEFAULT_GROUPS",
-    "UV_NO_DEV",
-    "UV_NO_GROUP",
-    "UV_NO_MANAGED_PYTHON",
-    "UV_PRERELEASE",
-    "UV_PYPY_INSTALL_MIRROR",
-    "UV_PYTHON",
-    "UV_PYTHON_DOWNLOADS",
-    "UV_PYTHON_DOWNLOADS_JSON_URL",
-    "UV_PYTHON_INSTALL_MIRROR",
-    "UV_PYTHON_PREFERENCE",
-    "UV_REQUIRE_HASHES",
-    "UV_RESOLUTION",
-    "UV_TORCH_BACKEND",
-];
-/// The same among the keys of `uv.toml` and of its table `pip`.
-const UV_KEYS: &[&str] = &[
-    "allow-insecure-host",
-    "exclude-newer",
-    "exclude-newer-package",
-    "extra-index-url",
-    "find-links",
-    "fork-strategy",
-    "index",
-    "index-strategy",
-    "index-url",
-    "no-binary",
-    "no-binary-package",
-    "no-build",
-    "no-build-package",
-    "no-index",
-    "only-binary",
-    "prerelease",
-    "pypy-install-mirror",
-    "python-downloads",
-    "python-downloads-json-url",
-    "python-install-mirror",
-    "python-preference",
-    "require-hashes",
-    "resolution",
-    "torch-backend",
-];
-/// The same among the keys of pixi's `config.toml`.
-pub(crate) const PIXI_KEYS: &[&str] = &["mirrors", "pypi-config", "repodata-config", "run-post-link-scripts"];
-/// Variables that change the result of `uv run` or `pip install` by a file of this machine, and what to use instead.
-const FILE_VARIABLES: [(&str, &str); 6] = [
-    ("PIP_CONSTRAINT", "`-c FILE` in requirements.txt"),
-    ("UV_BUILD_CONSTRAINT", "`build-constraint-dependencies` in [tool.uv]"),
-    ("UV_CONSTRAINT", "`-c FILE` in requirements.txt"),
-    ("UV_ENV_FILE", "--env or --secret-env"),
-    ("UV_EXCLUDE", "`exclude-dependencies` in [tool.uv]"),
-    ("UV_OVERRIDE", "`override-dependencies` in [tool.uv]"),
-];
-/// The keys of pip that builds get.
-const PIP_KEYS: [&str; 5] = ["extra-index-url", "find-links", "index-url", "no-index", "trusted-host"];
-/// A setting with one of these words in its name is about the user's machine, and cannot change the packages.
-const MACHINE_WORDS: &str = "audit break bytecode cache cert certs check color compile concurrent config dir disable \
-    environment input install installer internal keyring link log modify offline password progress proxy publish quiet \
-    recursion retries root size sync system timeout tls token tool user username venv verbose virtualenv warn wrap";
 const CONNECTION_VARIABLES: [&str; 2] = ["UV_HTTP_RETRIES", "UV_HTTP_TIMEOUT"];
 const PROXY_VARIABLES: [&str; 4] = ["ALL_PROXY", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"];
 
-/// The settings of uv, pip and pixi that a build takes over.
+/// The settings of the tools that a build takes over.
 #[derive(Clone, Default)]
 pub struct Settings {
     tools: ToolSettings,
-    /// The indexes of pip, under the keys of uv.
-    pip: Table,
+    pip: PipSettings,
+    /// The settings of conda, and those of its variables that describe the workers.
+    conda: Table,
+    conda_variables: BTreeMap<String, String>,
+    /// The settings of Poetry, as its variables.
+    poetry: BTreeMap<String, String>,
     urls: Urls,
     /// The hosts of `GREY_INDEX_HOSTS`.
     trusted: BTreeSet<String>,
     /// All logins of the user, of which only some travel.
     stored: BTreeMap<String, Login>,
-    /// The logins from `UV_INDEX_NAME_USERNAME` and `UV_INDEX_NAME_PASSWORD`, by `NAME`.
+    /// The logins that uv and Poetry have for an index, by its name in capitals.
     named: BTreeMap<String, Login>,
     proxies: BTreeMap<String, String>,
-    hints: Vec<String>,
-    /// Settings that stay behind although a build succeeds without them.
-    warnings: Vec<String>,
-    /// The other settings of uv that stay behind, and may change the packages.
-    unknown_of_uv: Vec<String>,
-    unknown_of_pip: Vec<String>,
+    /// The settings of uv that may change the packages, and that a build cannot get.
+    refused_of_uv: Vec<String>,
+    /// The same of conda.
+    refused_of_conda: Vec<String>,
 }
 
-fn may_change_packages(setting: &str) -> bool {
-    let is_of_machine = |word: &str| MACHINE_WORDS.split(' ').any(|known| known.eq_ignore_ascii_case(word));
-    // Options such as `no-install-package` leave packages out.
-    setting.to_ascii_lowercase().replace('_', "-").contains("no-install")
-        || !setting.split(['-', '_']).any(is_of_machine)
+/// The text of the files that a setting names, separated by spaces. The error describes why a build cannot get them.
+fn text_of_files(setting: &str, paths: &str, urls: &mut Urls) -> Result<String, String> {
+    let mut all = String::new();
+    for path in paths.split_whitespace() {
+        let text = text::read(Path::new(path)).map_err(|error| format!("{setting} ({error})"))?;
+        for line in pip_syntax::lines(&text) {
+            if matches!(pip_syntax::split_option(&line).0, "-r" | "--requirement" | "-c" | "--constraint") {
+                return Err(format!("{setting} ({path} includes another file)"));
+            }
+            all.extend([&urls.strip(&line), "\n"]);
+        }
+    }
+    Ok(all)
+}
+
+/// A name as it stands in a variable.
+fn variable_name(name: &str) -> String {
+    name.to_ascii_uppercase().replace(['-', '.'], "_")
 }
 
 impl ToolSettings {
@@ -157,9 +102,14 @@ impl Settings {
             text::entries(Some(&all)).chain(text::entries(all.get("pip"))).map(|(key, _)| key.as_str());
         let unknown = keys.filter(|key| !UV_KEYS.contains(key) && !["pip", "required-version"].contains(key));
         settings
-            .unknown_of_uv
+            .refused_of_uv
             .extend(unknown.filter(|key| may_change_packages(key)).map(|key| format!("uv's {key}")));
-        settings.take_pip(&user.pip_settings()?, is_local);
+        settings.pip = PipSettings::of(user.pip_settings()?, is_local, &mut settings.urls);
+        // A broken file of one tool must not stop the projects of the others.
+        if let Err(error) = settings.take_conda(user) {
+            settings.refused_of_conda.push(error.to_string());
+        }
+        settings.take_poetry(user)?;
         let hosts = user.get(grey_variables::INDEX_HOSTS).unwrap_or_default().split([',', ' ']);
         settings.trusted.extend(hosts.filter(|host| !host.is_empty()).map(urls::host_of));
         settings.urls.hosts.extend(settings.trusted.iter().cloned());
@@ -176,102 +126,130 @@ impl Settings {
     }
 
     fn take_variables(&mut self, user: &User, is_local: bool) {
-        for (name, instead) in FILE_VARIABLES.iter().filter(|(name, _)| user.get(name).is_some()) {
-            self.warnings.push(format!("{name} has no effect on tasks; use {instead}"));
-        }
         for (name, value) in &user.variables {
             if VARIABLES.contains(&name.as_str()) || (is_local && name == "SSL_CERT_FILE") {
                 self.tools.variables.insert(name.clone(), self.urls.strip(value));
             } else if CONNECTION_VARIABLES.contains(&name.as_str()) {
                 self.proxies.insert(name.clone(), value.clone());
-            } else if name.starts_with("UV_")
-                && may_change_packages(name)
-                && FILE_VARIABLES.iter().all(|(known, _)| known != name)
-            {
-                self.unknown_of_uv.push(name.clone());
+            } else if FILE_VARIABLES.contains(&name.as_str()) {
+                match text_of_files(name, value, &mut self.urls) {
+                    Ok(text) => drop(self.tools.files.insert(name.clone(), text)),
+                    Err(problem) => self.refused_of_uv.push(problem),
+                }
+            } else if name.starts_with("UV_") && may_change_packages(name) {
+                self.refused_of_uv.push(name.clone());
             }
             if name == "UV_INDEX" || name == "UV_DEFAULT_INDEX" {
                 for (name, url) in value.split_whitespace().filter_map(|index| index.split_once('=')) {
                     self.urls.note_index(name, url);
                 }
             }
-            if let Some((index, "USERNAME" | "PASSWORD")) =
-                name.strip_prefix("UV_INDEX_").and_then(|rest| rest.rsplit_once('_'))
-            {
-                let [username, password] = ["USERNAME", "PASSWORD"]
-                    .map(|part| user.get(&format!("UV_INDEX_{index}_{part}")).unwrap_or_default().to_owned());
-                self.named.insert(index.to_owned(), Login::Basic { username, password });
-            }
-        }
-    }
-
-    fn take_pip(&mut self, pip: &BTreeMap<String, String>, is_local: bool) {
-        let unknown = pip.keys().filter(|key| !PIP_KEYS.contains(&key.as_str()));
-        self.unknown_of_pip
-            .extend(unknown.filter(|key| may_change_packages(key)).map(|key| format!("pip's {key}")));
-        let words = |key: &str| pip.get(key).into_iter().flat_map(|value| value.split_whitespace());
-        for key in ["index-url", "extra-index-url", "find-links"] {
-            let mut values = Vec::new();
-            for word in words(key) {
-                let path = Path::new(word.trim_start_matches("file://"));
-                if word.starts_with("http") || (is_local && path.is_absolute() && path.exists()) {
-                    values.push(Value::from(self.urls.strip(word)));
-                } else {
-                    self.hints.push(format!(
-                        "pip's {key} {word} is a path on this machine, so the build did not use it"
-                    ));
+            for start in ["UV_INDEX_", "POETRY_HTTP_BASIC_"] {
+                if let Some((index, "USERNAME" | "PASSWORD")) =
+                    name.strip_prefix(start).and_then(|rest| rest.rsplit_once('_'))
+                {
+                    let [username, password] = ["USERNAME", "PASSWORD"].map(|part| {
+                        user.get(&format!("{start}{index}_{part}")).unwrap_or_default().to_owned()
+                    });
+                    self.named.insert(index.to_owned(), Login::Basic { username, password });
                 }
             }
-            if let Some(first) = values.first().cloned() {
-                self.pip.insert(key.to_owned(), if key == "index-url" { first } else { values.into() });
-            }
-        }
-        if words("no-index")
-            .any(|word| ["1", "true", "yes", "on"].contains(&word.to_ascii_lowercase().as_str()))
-        {
-            self.pip.insert("no-index".to_owned(), true.into());
-        }
-        if pip.contains_key("trusted-host") {
-            self.tools
-                .uv
-                .entry("allow-insecure-host")
-                .or_insert(words("trusted-host").collect::<Vec<_>>().into());
         }
     }
 
-    /// Names the settings that would count for the user's own tool, but not for a build.
-    pub(crate) fn warnings(&self, kind: Kind) -> Vec<String> {
-        let unknown = match kind {
-            Kind::Pixi | Kind::Poetry => Vec::new(),
-            Kind::Uv | Kind::Script | Kind::Pylock => self.unknown_of_uv.clone(),
-            Kind::Requirements | Kind::Conda => [&self.unknown_of_uv[..], &self.unknown_of_pip].concat(),
-        };
-        let line = format!("the build does not get these settings: {}", unknown.join(", "));
-        self.warnings.iter().cloned().chain((!unknown.is_empty()).then_some(line)).collect()
+    fn take_conda(&mut self, user: &User) -> Result<(), EnvironmentError> {
+        let all = Value::Table(user.conda_settings()?);
+        self.conda = self.stripped(&text::only(Some(&all), CONDA_KEYS))?;
+        let variable = |key: &str| user.get(&format!("CONDA_{}", key.to_ascii_uppercase()));
+        for key in CONDA_KEYS {
+            let Some(value) = variable(key) else { continue };
+            let value = self.urls.strip(value);
+            if key.ends_with("channels") || key.ends_with("packages") {
+                let mut list = Vec::from_iter(value.split([',', '&']).map(|item| Value::from(item.trim())));
+                list.extend(text::items(self.conda.get(*key)).iter().cloned());
+                self.conda.insert((*key).to_owned(), list.into());
+            } else {
+                self.conda.insert((*key).to_owned(), value.into());
+            }
+        }
+        for key in OTHER_CONDA_KEYS {
+            if variable(key).is_some() || !text::items(all.get(key)).is_empty() {
+                self.refused_of_conda.push(format!("conda's {key}"));
+            }
+        }
+        let overrides = user.variables.iter().filter(|(name, _)| name.starts_with("CONDA_OVERRIDE_"));
+        self.conda_variables.extend(overrides.map(|(name, value)| (name.clone(), value.clone())));
+        Ok(())
+    }
+
+    fn take_poetry(&mut self, user: &User) -> Result<(), EnvironmentError> {
+        let settings = user.poetry_file("config.toml")?;
+        for key in POETRY_KEYS {
+            let name = format!("POETRY_{}", variable_name(key));
+            let words = text::items(text::get(&settings, key)).iter();
+            let words =
+                Vec::from_iter(words.map(|word| word.as_str().map_or(word.to_string(), str::to_owned)));
+            let value = user.get(&name).map_or(words.join(","), str::to_owned);
+            if !value.is_empty() {
+                self.poetry.insert(name, value);
+            }
+        }
+        for (name, login) in text::entries(user.poetry_file("auth.toml")?.get("http-basic")) {
+            let [username, password] =
+                ["username", "password"].map(|key| text::strings(login.get(key)).collect::<String>());
+            // Poetry keeps the password in a keyring if there is one.
+            if !password.is_empty() {
+                self.named.entry(variable_name(name)).or_insert(Login::Basic { username, password });
+            }
+        }
+        Ok(())
     }
 
     fn stripped(&mut self, table: &Table) -> Result<Table, EnvironmentError> {
         text::parse(&self.urls.strip(&table.to_string()), Path::new("the settings of uv and pixi"))
     }
 
-    /// The settings without credentials. Pip's indexes count if uv has none, but never make a lock file stale.
-    pub(crate) fn tools(&self, has_lock: bool) -> ToolSettings {
+    /// The settings of a step that installs no packages itself: where programs are, and whom they trust.
+    pub(crate) fn of_machine(&self) -> ToolSettings {
+        let mut variables = self.tools.variables.clone();
+        variables.retain(|name, _| name == "SSL_CERT_FILE");
+        ToolSettings { variables, ..ToolSettings::default() }
+    }
+
+    /// The settings for a kind of source, without credentials.
+    ///
+    /// # Errors
+    /// A setting would count for the user's own tool, and a build cannot get it.
+    pub(crate) fn tools(&self, kind: Kind, has_lock: bool) -> Result<ToolSettings, EnvironmentError> {
         let mut tools = self.tools.clone();
-        let has_own = ["index", "index-url", "pip.index-url"]
-            .iter()
-            .any(|key| text::get(&tools.uv, key).is_some())
-            || ["UV_DEFAULT_INDEX", "UV_INDEX_URL"].iter().any(|name| tools.variables.contains_key(*name));
-        let target = if has_lock {
-            tools.uv.get_mut("pip").and_then(Value::as_table_mut)
-        } else {
-            Some(&mut tools.uv)
-        };
-        if let Some(target) = target.filter(|_| !has_own) {
-            for (key, value) in &self.pip {
-                target.entry(key).or_insert(value.clone());
+        let mut refused = Vec::new();
+        match kind {
+            Kind::Pixi => {}
+            Kind::Poetry => tools.variables.extend(self.poetry.clone()),
+            Kind::Conda => {
+                tools.conda.clone_from(&self.conda);
+                tools.variables.extend(self.conda_variables.clone());
+                refused.extend(&self.refused_of_conda);
+                refused.extend(self.pip.add_for_pip(&mut tools));
+            }
+            Kind::Uv | Kind::Script | Kind::Pylock | Kind::Requirements => {
+                refused.extend(&self.refused_of_uv)
             }
         }
-        tools
+        // A project without a lock file is one that its user installs with pip.
+        let is_of_pip = kind == Kind::Requirements || (kind == Kind::Uv && !has_lock);
+        if is_of_pip {
+            refused.extend(self.pip.add_rules_for_uv(&mut tools));
+        }
+        self.pip.add_indexes_for_uv(&mut tools, has_lock);
+        if refused.is_empty() {
+            return Ok(tools);
+        }
+        let refused = Vec::from_iter(refused.into_iter().map(String::as_str)).join(", ");
+        Err(EnvironmentError::Unsupported(format!(
+            "these settings can change the packages, and a build cannot get them: {refused}; unset them for this \
+             command, or send your installed packages with --environment local"
+        )))
     }
 
     /// The credentials for a project with these URLs, and hints about those that stay behind.
@@ -295,7 +273,8 @@ impl Settings {
             }
         }
         // The project knows the credentials in its own files anyway.
-        let (mut hosts, mut hints) = (project.logins.clone(), self.hints.clone());
+        let mut hosts = project.logins.clone();
+        let mut hints = Vec::new();
         hosts.extend(offered.into_iter().map(|(host, login)| (host.clone(), login.clone())));
         hints.extend(withheld.iter().map(|host| {
             format!(
@@ -317,6 +296,6 @@ impl Settings {
                  GREY_INDEX_HOSTS={host}"
             )
         }));
-        (Credentials { hosts, proxies: self.proxies.clone() }, hints)
+        (Credentials { hosts, proxies: self.proxies.clone(), files: BTreeMap::new() }, hints)
     }
 }

@@ -46,7 +46,7 @@ fn settings_travel_apart_from_their_credentials() {
             ),
         ],
     );
-    let public = text::json(&settings.tools(false)).unwrap();
+    let public = text::json(&settings.tools(Kind::Requirements, false).unwrap()).unwrap();
     assert!(!public.contains("secret") && !public.contains("unrelated"), "{public}");
     for url in ["a=https://a.test:8443/simple", "//b.test", "//c.test/a", "//d.test/b", "//e.test/all"] {
         assert!(public.contains(url), "{url} in {public}");
@@ -57,7 +57,7 @@ fn settings_travel_apart_from_their_credentials() {
         "{secret}"
     );
     assert!(!secret.contains("unrelated"));
-    assert!(!settings.tools(true).uv.contains_key("extra-index-url"));
+    assert!(!settings.tools(Kind::Uv, true).unwrap().uv.contains_key("extra-index-url"));
 }
 
 #[test]
@@ -86,11 +86,43 @@ fn project_gets_credentials_only_for_hosts_that_the_user_names() {
 }
 
 #[test]
-fn settings_warn_of_a_file_of_constraints_that_stays_behind() {
-    assert!(
-        settings(&[("UV_CONSTRAINT", "c.txt")], &[]).warnings[0].starts_with("UV_CONSTRAINT has no effect")
-    );
-    assert!(settings(&[], &[]).warnings.is_empty());
+fn settings_carry_constraints_to_the_tool_that_would_follow_them() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "# Comment\nsix<2\n").unwrap();
+    let settings = settings(&[("PIP_CONSTRAINT", file.path().to_str().unwrap())], &[]);
+    let files = |kind, has_lock| text::json(&settings.tools(kind, has_lock).unwrap().files).unwrap();
+    assert_eq!(files(Kind::Requirements, false), r#"{"UV_CONSTRAINT":"six<2\n"}"#);
+    assert_eq!(files(Kind::Conda, false), r#"{"PIP_CONSTRAINT":"six<2\n"}"#);
+    assert_eq!(files(Kind::Uv, true), "{}");
+}
+
+#[test]
+fn settings_that_a_build_cannot_get_are_refused_only_for_their_own_tool() {
+    let condarc = [(".condarc", "create_default_packages: [ipython]\nauto_activate_base: false\nsolver:\n")];
+    let kinds = [Kind::Uv, Kind::Requirements, Kind::Conda, Kind::Poetry];
+    for (variables, files, refused) in [
+        (&[("UV_NO_SOURCES", "1")][..], &[][..], &[Kind::Uv, Kind::Requirements][..]),
+        (&[("PIP_PREFER_BINARY", "1")], &[], &[Kind::Requirements]),
+        (&[("PIP_CONSTRAINT", "/no/such/file")], &[], &[Kind::Requirements, Kind::Conda]),
+        (&[("PIP_DEFAULT_TIMEOUT", "9"), ("UV_CACHE_DIR", "/a")], &condarc, &[Kind::Conda]),
+    ] {
+        let settings = settings(variables, files);
+        for kind in kinds {
+            let tools = settings.tools(kind, kind == Kind::Uv);
+            assert_eq!(tools.is_err(), refused.contains(&kind), "{variables:?} {kind:?}");
+        }
+    }
+}
+
+#[test]
+fn channels_of_conda_keep_their_order_and_lose_their_tokens() {
+    let files = [
+        (".conda/condarc", "channels: [last]\nchannel_priority: flexible"),
+        (".condarc", "channels:\n  - https://a.test/t/secret/own\nchannel_priority: strict\nchangeps1: no"),
+    ];
+    let tools = settings(&[("CONDA_CHANNELS", "first")], &files).tools(Kind::Conda, false).unwrap();
+    let expected = r#"{"channel_priority":"strict","channels":["first","https://a.test/own","last"]}"#;
+    assert_eq!(text::json(&tools.conda).unwrap(), expected);
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl Urls {
     pub fn note_index(&mut self, name: &str, url: &str) {
         // The tools parse URLs in this way, so a crafted one cannot name one host here and another there.
         if let Some(host) = reqwest::Url::parse(url).ok().as_ref().and_then(reqwest::Url::host_str) {
-            self.named.entry(name.to_ascii_uppercase().replace(['-', '.'], "_")).or_insert(host.to_owned());
+            self.named.entry(super::variable_name(name)).or_insert(host.to_owned());
         }
     }
 }

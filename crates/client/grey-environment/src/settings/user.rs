@@ -1,6 +1,6 @@
-//! The variables of a user, and the files in which uv, pip and pixi keep settings and logins.
+//! The variables of a user, and the files in which the tools keep settings and logins.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
@@ -47,14 +47,71 @@ impl User {
         match self.get("UV_CONFIG_FILE") {
             Some(file) => text::table(Path::new(file)),
             None if matches!(self.get("UV_NO_CONFIG"), Some("1" | "true")) => Ok(Table::new()),
-            None => merged(&self.places("uv/uv.toml")),
+            None => merged(&self.places("uv/uv.toml"), text::optional_table),
         }
     }
 
     pub fn pixi_settings(&self) -> Result<Table, EnvironmentError> {
         let mut files = self.places("pixi/config.toml");
         files.push(self.path("PIXI_HOME", ".pixi").join("config.toml"));
-        merged(&files)
+        merged(&files, text::optional_table)
+    }
+
+    /// The settings of conda and mamba. Miniforge names its channel in the directory of its installation.
+    pub fn conda_settings(&self) -> Result<Table, EnvironmentError> {
+        let mut directories = vec![self.system.join("conda")];
+        directories.extend(
+            self.get("CONDA_EXE")
+                .and_then(|program| Path::new(program).ancestors().nth(2))
+                .map(PathBuf::from),
+        );
+        directories.extend(self.get("MAMBA_ROOT_PREFIX").map(PathBuf::from));
+        directories.extend([self.path("XDG_CONFIG_HOME", ".config").join("conda"), self.home.join(".conda")]);
+        directories.push(self.home.clone());
+        directories.extend(self.get("CONDA_PREFIX").map(PathBuf::from));
+        let mut files = Vec::new();
+        for directory in directories {
+            files.extend([".condarc", "condarc", ".mambarc"].map(|name| directory.join(name)));
+        }
+        files.extend(["CONDARC", "MAMBARC"].iter().filter_map(|name| self.get(name)).map(PathBuf::from));
+        files.retain(|file| file.is_file());
+        // A file can have several of these names, and counts at the last one.
+        let mut seen = BTreeSet::new();
+        files.reverse();
+        files.retain(|file| seen.insert(file.canonicalize().ok()));
+        files.reverse();
+        merged(&files, yaml_table)
+    }
+
+    fn poetry_directory(&self) -> PathBuf {
+        match self.get("POETRY_CONFIG_DIR") {
+            Some(directory) => directory.into(),
+            None => self.places("pypoetry").into_iter().rfind(|place| place.is_dir()).unwrap_or_default(),
+        }
+    }
+
+    /// The content of Poetry's `config.toml` or `auth.toml`.
+    pub fn poetry_file(&self, name: &str) -> Result<Table, EnvironmentError> {
+        let directory = self.poetry_directory();
+        // An empty path would stand for the project.
+        if directory.is_absolute() { text::optional_table(&directory.join(name)) } else { Ok(Table::new()) }
+    }
+
+    /// The directory in which Poetry keeps its virtual environments.
+    pub fn poetry_environments(&self) -> PathBuf {
+        let settings = self.poetry_file("config.toml").unwrap_or_default();
+        let setting = |variable: &str, key: &str| {
+            self.get(variable).or_else(|| text::get(&settings, key)?.as_str()).map(PathBuf::from)
+        };
+        let usual = if cfg!(target_os = "macos") {
+            self.home.join("Library/Caches/pypoetry")
+        } else if cfg!(windows) {
+            self.path("LOCALAPPDATA", "AppData/Local").join("pypoetry/Cache")
+        } else {
+            self.path("XDG_CACHE_HOME", ".cache").join("pypoetry")
+        };
+        let cache = setting("POETRY_CACHE_DIR", "cache-dir").unwrap_or(usual);
+        setting("POETRY_VIRTUALENVS_PATH", "virtualenvs.path").unwrap_or_else(|| cache.join("virtualenvs"))
     }
 
     /// The settings of `pip install`, by the names of its options.
@@ -118,10 +175,13 @@ impl User {
 }
 
 /// Later files win, and their arrays go in front.
-fn merged(files: &[PathBuf]) -> Result<Table, EnvironmentError> {
+fn merged(
+    files: &[PathBuf],
+    read: fn(&Path) -> Result<Table, EnvironmentError>,
+) -> Result<Table, EnvironmentError> {
     let mut all = Table::new();
     for file in files {
-        for (key, mut value) in text::optional_table(file)? {
+        for (key, mut value) in read(file)? {
             match (&mut value, all.remove(&key)) {
                 (Value::Array(later), Some(Value::Array(earlier))) => later.extend(earlier),
                 (Value::Table(later), Some(Value::Table(earlier))) => {
@@ -133,6 +193,18 @@ fn merged(files: &[PathBuf]) -> Result<Table, EnvironmentError> {
         }
     }
     Ok(all)
+}
+
+/// Reads YAML without its empty keys, which TOML cannot have.
+fn yaml_table(file: &Path) -> Result<Table, EnvironmentError> {
+    // The error would quote the line, which may have a token.
+    let read: Option<BTreeMap<String, serde_json::Value>> = serde_saphyr::from_str(&text::read(file)?)
+        .map_err(|error| {
+            let line = error.location().map_or(1, |place| place.line());
+            EnvironmentError::invalid(file, format!("line {line}: expected YAML with settings of conda"))
+        })?;
+    let entries = read.into_iter().flatten();
+    Ok(entries.filter_map(|(key, value)| Some((key, Value::try_from(value).ok()?))).collect())
 }
 
 fn option_name(name: &str) -> String {

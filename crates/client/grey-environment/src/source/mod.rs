@@ -1,13 +1,15 @@
 //! Finds the file that names a project's packages, and reduces the project to what decides them.
 
-mod conda;
-mod outline;
-mod package;
-mod pixi;
-mod poetry;
+pub(crate) mod conda;
+pub(crate) mod fit;
+pub(crate) mod outline;
+pub(crate) mod package;
+pub(crate) mod pixi;
+pub(crate) mod poetry;
 mod pylock;
 pub(crate) mod requirements;
 pub(crate) mod script;
+mod search;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -16,14 +18,14 @@ mod uv;
 use std::path::{Path, PathBuf};
 
 pub(crate) use outline::Outline;
-pub(crate) use outline::is_archive;
+pub use search::Search;
 pub use survey::Survey;
 
 use crate::choices::Choices;
 use crate::error::EnvironmentError;
 pub(crate) use crate::recipe::Kind;
 use crate::recipe::Selection;
-use crate::text;
+use crate::{released, text};
 
 /// The usual names of a virtual environment.
 pub(crate) const VENV_NAMES: [&str; 3] = [".venv", "venv", "env"];
@@ -37,32 +39,24 @@ pub struct Source {
     pub file: PathBuf,
     /// The project's root. No file outside of it reaches a build.
     pub root: PathBuf,
+    /// The things that the command and the user's shell add to it.
+    pub additions: Additions,
+}
+
+/// Packages beside those that a source has by default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Additions {
+    pub(crate) extras: Vec<String>,
+    pub(crate) groups: Vec<String>,
+    /// Further lines of requirements, for a source that pip installs.
+    pub(crate) requirements: Vec<String>,
+    /// Whether the project itself is installed.
+    pub(crate) has_project: bool,
+    /// Whether the user's environment has chosen the source, or any of the above.
+    pub(crate) follows_shell: bool,
 }
 
 impl Source {
-    /// The script of `command` if it has inline metadata, or else the nearest file from `directory` up to `root`.
-    pub fn find(
-        directory: &Path,
-        root: Option<&Path>,
-        command: &[String],
-    ) -> Result<Option<Source>, EnvironmentError> {
-        let directory = canonical(directory)?;
-        let root = root_of(&directory, root)?;
-        let script = script::of_command(command).and_then(|name| directory.join(name).canonicalize().ok());
-        if let Some(file) = script.filter(|file| file.starts_with(&root) && script::has_metadata(file)) {
-            return Ok(Some(Source { kind: Kind::Script, file, root }));
-        }
-        for directory in directory.ancestors().take_while(|directory| directory.starts_with(&root)) {
-            if let Some(name) = file_in(directory, &root)? {
-                return Source::at(&directory.join(name), Some(&root)).map(Some);
-            }
-        }
-        let fallbacks = ["pylock.toml", "environment.yml", "environment.yaml"];
-        let directories = directory.ancestors().take_while(|directory| directory.starts_with(&root));
-        let mut files = directories.flat_map(|directory| fallbacks.map(|name| directory.join(name)));
-        files.find(|file| file.is_file()).map(|file| Source::at(&file, Some(&root))).transpose()
-    }
-
     /// The source in this file. Without `root`, the project is the Git work tree, or else the file's directory.
     pub fn at(file: &Path, root: Option<&Path>) -> Result<Source, EnvironmentError> {
         let file = canonical(file)?;
@@ -70,12 +64,9 @@ impl Source {
         outline::inside(&root, &file)?;
         let kind = match file.file_name().and_then(|name| name.to_str()).unwrap_or_default() {
             "pixi.lock" | "pixi.toml" => Kind::Pixi,
-            "pyproject.toml"
-                if !file.with_file_name("uv.lock").exists() && pixi::is_manifest(&text::table(&file)?) =>
-            {
-                Kind::Pixi
-            }
+            "pyproject.toml" if !file.with_file_name("uv.lock").exists() => kind_of_pyproject(&file)?,
             "uv.lock" | "pyproject.toml" => Kind::Uv,
+            "setup.py" | "setup.cfg" => Kind::Requirements,
             "poetry.lock" => Kind::Poetry,
             name if name.starts_with("pylock.") && name.ends_with(".toml") => Kind::Pylock,
             name if name.ends_with(".yml") || name.ends_with(".yaml") => Kind::Conda,
@@ -86,12 +77,30 @@ impl Source {
             _ => {
                 return Err(EnvironmentError::invalid(
                     &file,
-                    "an environment comes from uv.lock, pixi.lock, poetry.lock, pylock.toml, environment.yml, a \
-                     requirements.txt or a script with inline metadata; export a requirements.txt with your tool, or use the environment `local`",
+                    "an environment comes from uv.lock, pixi.lock, poetry.lock, conda-lock.yml, pylock.toml, \
+                     environment.yml, a requirements.txt, pyproject.toml, setup.py or a script with inline metadata; \
+                     export a requirements.txt with your tool, or use the environment `local`",
                 ));
             }
         };
-        Ok(Source { kind, file, root })
+        Ok(Source { kind, file, root, additions: Additions::default() })
+    }
+
+    /// The optional dependencies that the user has chosen, with those of the additions.
+    pub fn selection(&self, chosen: &Selection) -> Selection {
+        let mut selection = chosen.clone();
+        selection.extras.extend(self.additions.extras.iter().cloned());
+        selection.groups.extend(self.additions.groups.iter().cloned());
+        for names in [&mut selection.extras, &mut selection.groups] {
+            names.sort();
+            names.dedup();
+        }
+        selection
+    }
+
+    /// Whether it is the file of a package, and no list of requirements.
+    pub(crate) fn is_package(&self) -> bool {
+        ["setup.py", "setup.cfg", "pyproject.toml"].iter().any(|name| self.file.ends_with(name))
     }
 
     /// The directory in which the user's virtual environment belongs.
@@ -108,12 +117,15 @@ impl Source {
         above.find(is_home).unwrap_or(if self.kind == Kind::Uv { parent(&self.file) } else { &self.root })
     }
 
-    /// The files for which `uv run` needs no other packages than those of this source.
+    /// The files for which `uv run` and its like need no other packages than those of this source.
     pub(crate) fn manifests(&self, selection: &Selection) -> Vec<PathBuf> {
         if self.kind == Kind::Script {
             return vec![self.file.clone()];
         }
         let directory = parent(&self.file);
+        if self.kind == Kind::Pixi && directory.join("pixi.toml").is_file() && !released::apply() {
+            return vec![directory.join("pixi.toml")];
+        }
         let table = |directory: &Path| package::pyproject(directory, &self.root).unwrap_or_default();
         let has_all =
             self.kind == Kind::Uv && (selection.all_packages || !table(directory).contains_key("project"));
@@ -142,14 +154,12 @@ impl Source {
             }
             python => outline.python.clone_from(python),
         }
-        let mut selection = choices.selection.clone();
+        outline.installed_python.clone_from(&choices.installed_python);
+        outline.recipe.follows_shell = self.additions.follows_shell;
+        let mut selection = self.selection(&choices.selection);
         selection.all_packages &= self.kind == Kind::Uv;
-        for names in [&mut selection.extras, &mut selection.groups] {
-            names.sort();
-            names.dedup();
-        }
         match self.kind {
-            Kind::Uv => uv::describe(&mut outline, parent(&self.file), selection)?,
+            Kind::Uv => uv::describe(&mut outline, self, selection)?,
             Kind::Pixi => pixi::describe(&mut outline, parent(&self.file), selection)?,
             // A script stands alone, also in a project whose defaults select extras.
             Kind::Script => script::describe(&mut outline, &self.file)?,
@@ -159,43 +169,26 @@ impl Source {
             }
             Kind::Pylock => {
                 outline.recipe.selection = selection;
-                pylock::describe(&mut outline, &self.file)?;
+                pylock::describe(&mut outline, self)?;
             }
-            Kind::Requirements | Kind::Conda if selection != Selection::default() => {
-                let problem =
-                    "this file has no extras or groups; add a line such as `-e .[NAME]` for pip to it";
-                return Err(EnvironmentError::invalid(&self.file, problem));
-            }
-            Kind::Requirements => requirements::describe(&mut outline, &self.file)?,
-            Kind::Conda => conda::describe(&mut outline, &self.file)?,
+            Kind::Requirements => requirements::describe(&mut outline, self, &selection)?,
+            Kind::Conda if released::apply() => released::conda::describe(&mut outline, &self.file)?,
+            Kind::Conda => conda::describe(&mut outline, self, selection)?,
         }
         Ok(outline)
     }
 }
 
-/// The file of a directory that says most exactly which packages its project has.
-fn file_in(directory: &Path, root: &Path) -> Result<Option<&'static str>, EnvironmentError> {
-    let first = |names: &[&'static str]| names.iter().copied().find(|name| directory.join(name).is_file());
-    if let Some(lock) = first(&["uv.lock", "pixi.lock"]) {
-        return Ok(Some(lock));
+/// The tool that reads a `pyproject.toml` without `uv.lock`.
+fn kind_of_pyproject(file: &Path) -> Result<Kind, EnvironmentError> {
+    let table = text::table(file)?;
+    if pixi::is_manifest(&table) {
+        return Ok(Kind::Pixi);
     }
-    if package::workspace_of(directory, root)?.is_some() {
-        return Ok(Some("pyproject.toml"));
-    }
-    let is_below =
-        |lock: &str| directory.ancestors().any(|above| above.starts_with(root) && above.join(lock).is_file());
-    // `uv run` and `pixi run` also pass over files such as `docs/requirements.txt`.
-    if first(&["pyproject.toml", "pixi.toml"]).is_none() && (is_below("uv.lock") || is_below("pixi.lock")) {
-        return Ok(None);
-    }
-    // The lock files of PDM and Pipenv get a refusal, because `pyproject.toml` alone would give other versions.
-    if let Some(name) = first(&["requirements.txt", "pixi.toml", "poetry.lock", "pdm.lock", "Pipfile.lock"]) {
-        return Ok(Some(name));
-    }
-    let table = package::pyproject(directory, root)?;
-    // Pixi also passes over the packages below its manifest.
-    let in_pixi = is_below("pixi.lock");
-    Ok((pixi::is_manifest(&table) || (table.contains_key("project") && !in_pixi)).then_some("pyproject.toml"))
+    let is_of_uv = table.contains_key("project") || text::get(&table, "tool.uv.workspace").is_some();
+    // Only the build backend knows the dependencies of such a package.
+    let is_of_backend = !is_of_uv && search::package_file(parent(file), &table).is_some();
+    Ok(if is_of_backend && !released::apply() { Kind::Requirements } else { Kind::Uv })
 }
 
 fn root_of(directory: &Path, root: Option<&Path>) -> Result<PathBuf, EnvironmentError> {

@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use toml::{Table, Value};
 
 use crate::error::EnvironmentError;
+use crate::pip_syntax::is_archive;
 use crate::recipe::{Kind, Recipe};
 use crate::settings::Urls;
 use crate::step::Content;
@@ -35,6 +36,10 @@ pub(crate) struct Outline {
     pub warnings: Vec<String>,
     /// The version of Python that the user has chosen.
     pub python: Option<String>,
+    /// The minor version of Python in the user's environment.
+    pub installed_python: Option<String>,
+    /// The files that a tool needs with their logins.
+    pub with_logins: BTreeMap<String, String>,
     /// The backend of PyTorch in the project's settings of uv.
     pub torch_backend: Option<String>,
 }
@@ -65,12 +70,8 @@ pub(super) fn inside(root: &Path, path: &Path) -> Result<String, EnvironmentErro
     }
 }
 
-pub(super) fn joined(directory: &str, name: &str) -> String {
+pub(crate) fn joined(directory: &str, name: &str) -> String {
     if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") }
-}
-
-pub(crate) fn is_archive(name: &str) -> bool {
-    [".whl", ".tar.gz", ".tar.bz2", ".zip", ".conda"].iter().any(|ending| name.ends_with(ending))
 }
 
 pub(super) fn is_python_version(text: &str) -> bool {
@@ -79,11 +80,18 @@ pub(super) fn is_python_version(text: &str) -> bool {
     version.trim_start_matches(['-', '@', '>', '<', '=', '~']).starts_with(['2', '3'])
 }
 
+/// Whether a text begins as a version, and goes on as a name, as `3.11-dev` and `311-ml` do.
+fn is_name_of_pyenv(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_digit()) && text.contains(['-', '_', ' '])
+}
+
 impl Outline {
     pub(super) fn new(root: &Path, kind: Kind) -> Outline {
         Outline {
             warnings: Vec::new(),
             python: None,
+            installed_python: None,
+            with_logins: BTreeMap::new(),
             torch_backend: None,
             root: root.to_owned(),
             recipe: Recipe { kind, ..Recipe::default() },
@@ -94,7 +102,7 @@ impl Outline {
         }
     }
 
-    pub(super) fn name(&self, path: &Path) -> Result<String, EnvironmentError> {
+    pub(crate) fn name(&self, path: &Path) -> Result<String, EnvironmentError> {
         if self.files.len() > MAX_FILES {
             let problem =
                 format!("an environment can name at most {MAX_FILES} local files; use a package index");
@@ -104,8 +112,13 @@ impl Outline {
     }
 
     /// Adds a text without the credentials in its URLs.
-    pub(super) fn put(&mut self, name: String, text: &str) {
+    pub(crate) fn put(&mut self, name: String, text: &str) {
         self.files.insert(name, Content::Bytes(self.urls.strip(text).into()));
+    }
+
+    /// Whether the package in a directory is installed.
+    pub(super) fn installs(&self, directory: &Path) -> bool {
+        self.installed.iter().any(|package| self.root.join(&package.path) == directory)
     }
 
     /// Adds a file as it is.
@@ -192,8 +205,8 @@ impl Outline {
         directory.ancestors().take_while(|above| above.starts_with(&self.root)).collect()
     }
 
-    /// Chooses Python as uv does: by the user's choice or `.python-version`, else like the user's `.venv`, else by
-    /// `requires-python`.
+    /// Chooses Python as uv does: by the user's choice or `.python-version`, else like the user's environment, else
+    /// by `requires-python`.
     pub(super) fn choose_python(&mut self, directory: &Path, required: &[String]) {
         let nearest = |name: &str| {
             let path =
@@ -212,14 +225,22 @@ impl Outline {
         let pin = self.python.clone().or(file).unwrap_or_default();
         let pin = pin.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
         // Pyenv also writes the names of virtual environments into this file, which uv ignores.
-        let pin = pin.and_then(|pin| pin.split('/').next()).filter(|pin| is_python_version(pin));
+        let mut pin = pin.and_then(|pin| pin.split('/').next()).filter(|pin| is_python_version(pin));
+        if !crate::released::apply() {
+            pin = pin.filter(|pin| !is_name_of_pyenv(pin));
+        }
+        // Poetry passes over a `.python-version` that the project does not allow.
+        let is_of_poetry = self.recipe.kind == Kind::Poetry && !crate::released::apply();
         let preferred = match pin {
             _ if self.recipe.kind == Kind::Script => pin,
+            Some(pin) if is_of_poetry && self.python.is_none() => {
+                self.installed_python.as_deref().or(Some(pin))
+            }
             Some(pin) => return self.recipe.pythons.push(pin.to_owned()),
-            None => venv
-                .lines()
-                .find(|line| line.starts_with("version"))
-                .and_then(|line| line.rsplit([' ', '=']).next()),
+            None => self
+                .installed_python
+                .as_deref()
+                .or_else(|| venv.lines().find(|line| line.starts_with("version"))?.rsplit([' ', '=']).next()),
         };
         let required =
             if required.is_empty() { ">=3.8".to_owned() } else { required.join(",").replace(' ', "") };

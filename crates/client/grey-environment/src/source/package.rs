@@ -12,18 +12,19 @@ use toml::{Table, Value};
 use super::outline::{LocalPackage, Outline, inside, joined};
 use crate::error::EnvironmentError;
 use crate::recipe::UNKNOWN_VERSION;
+use crate::step::Content;
 use crate::text::{self, package_name};
 
 const DEPENDENCY_KEYS: [&str; 3] = ["dependencies", "optional-dependencies", "requires-python"];
 
 /// The `pyproject.toml` of a directory, or an empty table.
-pub(super) fn pyproject(directory: &Path, root: &Path) -> Result<Table, EnvironmentError> {
+pub(crate) fn pyproject(directory: &Path, root: &Path) -> Result<Table, EnvironmentError> {
     let file = directory.join("pyproject.toml");
     if file.is_file() { inside(root, &file).and_then(|_| text::table(&file)) } else { Ok(Table::new()) }
 }
 
 /// The root of the workspace of uv to which a directory belongs.
-pub(super) fn workspace_of(directory: &Path, root: &Path) -> Result<Option<PathBuf>, EnvironmentError> {
+pub(crate) fn workspace_of(directory: &Path, root: &Path) -> Result<Option<PathBuf>, EnvironmentError> {
     if !directory.join("pyproject.toml").is_file() {
         return Ok(None);
     }
@@ -124,6 +125,17 @@ fn metadata(table: &Table) -> String {
     lines.iter().map(|line| line.replace('\n', " ") + "\n").collect()
 }
 
+/// Replaces the version in a `pyproject.toml`.
+pub(super) fn leave_out_version(table: &mut Table) {
+    let replace = |section: Option<&mut Value>| {
+        if let Some(version) = section.and_then(|section| section.get_mut("version")) {
+            *version = UNKNOWN_VERSION.into();
+        }
+    };
+    replace(table.get_mut("project"));
+    replace(table.get_mut("tool").and_then(|tool| tool.get_mut("poetry")));
+}
+
 impl Outline {
     /// Adds the stub of a package, and of all that it names. Returns its path from the root.
     ///
@@ -194,6 +206,18 @@ impl Outline {
             return Err(EnvironmentError::invalid(&path, problem));
         }
         if path.is_dir() { Ok(Some(path)) } else { self.add_file(&path).map(|()| None) }
+    }
+
+    /// Replaces the version of the package at this path in all that the build gets.
+    pub(super) fn leave_out_version(&mut self, path: &str) {
+        let name = joined(path, "pyproject.toml");
+        let sent = self.files.get(&name).and_then(Content::text);
+        let Some(mut table) = sent.and_then(|sent| sent.parse::<Table>().ok()) else { return };
+        leave_out_version(&mut table);
+        if let Some(Some(known)) = self.recipe.stubs.get_mut(path) {
+            *known = metadata(&table);
+        }
+        self.put(name, &table.to_string());
     }
 
     /// Notes that a package is installed.

@@ -12,7 +12,7 @@ use crate::settings::PIXI_KEYS;
 use crate::text;
 
 /// Whether a `pyproject.toml` is the manifest of a workspace.
-pub(super) fn is_manifest(table: &Table) -> bool {
+pub(crate) fn is_manifest(table: &Table) -> bool {
     ["tool.pixi.workspace", "tool.pixi.project"].iter().any(|key| text::get(table, key).is_some())
 }
 
@@ -66,7 +66,7 @@ pub(super) fn describe(
                 .try_for_each(|map| outline.add_file(&directory.join(map)))?;
         }
     }
-    remove_tasks(&mut manifest);
+    outline.recipe.has_tasks = remove_tasks(&mut manifest) && !crate::released::apply();
     manifest.remove("package");
     if is_pyproject {
         let mut stub = reduced(&whole, outline.recipe.stubs.contains_key(&outline.recipe.directory));
@@ -139,11 +139,15 @@ fn only_sets_variables(line: &str) -> bool {
     (first == "export" || first.contains('=')) && !line.contains("$(") && !line.contains('`')
 }
 
-fn remove_tasks(table: &mut Table) {
-    table.remove("tasks");
+/// Returns whether there were any.
+fn remove_tasks(table: &mut Table) -> bool {
+    let mut has_tasks = text::entries(table.remove("tasks").as_ref()).next().is_some();
     for key in ["feature", "target"] {
         if let Some(Value::Table(all)) = table.get_mut(key) {
-            all.iter_mut().filter_map(|(_, one)| one.as_table_mut()).for_each(remove_tasks);
+            for one in all.iter_mut().filter_map(|(_, one)| one.as_table_mut()) {
+                has_tasks |= remove_tasks(one);
+            }
         }
     }
+    has_tasks
 }

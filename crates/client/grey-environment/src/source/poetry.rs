@@ -1,12 +1,18 @@
-//! Projects of Poetry. Its own export chooses the packages on the worker.
+//! Projects of Poetry. Poetry itself installs their lock file on the worker.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use base64::Engine;
+use grey_proof::Digest;
 use toml::{Table, Value};
 
 use super::outline::{LocalPackage, Outline, joined};
 use super::package::pyproject;
 use crate::error::EnvironmentError;
+use crate::recipe::OWN_TOOL_REVISION;
+use crate::released;
+use crate::settings::User;
+use crate::step::Content;
 use crate::text::{self, package_name};
 
 const PROJECT_KEYS: [&str; 6] =
@@ -27,21 +33,20 @@ pub(super) fn describe(outline: &mut Outline, directory: &Path) -> Result<(), En
     sent.insert("tool".to_owned(), Table::from_iter([("poetry".to_owned(), poetry.into())]).into());
     outline.put(joined(&base, "pyproject.toml"), &sent.to_string());
     outline.add_lock(&directory.join("poetry.lock"))?;
-    let settings = text::optional_table(&directory.join("poetry.toml"))?;
-    for key in ["installer.no-binary", "installer.only-binary", "installer.build-config-settings"] {
-        outline
-            .warnings
-            .extend(text::get(&settings, key).map(|_| format!("the build ignores `{key}` in poetry.toml")));
-    }
     outline.recipe.selection.groups = groups(&table, &outline.recipe.selection.groups);
 
     for package in text::items(lock.get("package")) {
         let field = |key| package.get("source")?.get(key)?.as_str();
         let (Some("directory" | "file"), Some(path)) = (field("type"), field("url")) else { continue };
-        if let Some(local) = outline.add_path(directory, path)? {
+        if let Some(local) = outline.add_path(directory, path)?
+            && (released::apply() || is_selected(package, &table, outline))
+        {
             let editable = package.get("develop").and_then(Value::as_bool) == Some(true);
             outline.installed.push(LocalPackage { path: outline.name(&local)?, editable });
         }
+    }
+    if !released::apply() {
+        complete(outline, directory, sent, &lock)?;
     }
     if has_package(directory, &pyproject(directory, &outline.root)?) {
         outline.installed.push(LocalPackage { path: base.clone(), editable: true });
@@ -52,8 +57,98 @@ pub(super) fn describe(outline: &mut Outline, directory: &Path) -> Result<(), En
     Ok(())
 }
 
+/// Adds what Poetry needs to install the packages.
+fn complete(
+    outline: &mut Outline,
+    directory: &Path,
+    mut sent: Table,
+    lock: &Table,
+) -> Result<(), EnvironmentError> {
+    let base = outline.name(directory)?;
+    outline.recipe.revision = OWN_TOOL_REVISION;
+    for source in text::items(text::get(&sent, "tool.poetry.source")) {
+        if let [Some(name), Some(url)] = ["name", "url"].map(|key| source.get(key).and_then(Value::as_str)) {
+            outline.urls.note_index(name, url);
+        }
+    }
+    let settings = text::optional_table(&directory.join("poetry.toml"))?;
+    let settings = text::only(Some(&settings.into()), &["installer", "solver"]);
+    if !settings.is_empty() {
+        outline.put(joined(&base, "poetry.toml"), &settings.to_string());
+    }
+    // Poetry 1 demands these of a package. They choose no dependency, so the user's own stay out of the key.
+    if let Some(Value::Table(poetry)) = sent.get_mut("tool").and_then(|tool| tool.get_mut("poetry"))
+        && poetry.contains_key("name")
+    {
+        poetry.insert("description".to_owned(), "".into());
+        poetry.insert("authors".to_owned(), Value::Array(Vec::new()));
+    }
+    let own_name = name_of(&sent);
+    let mut needed =
+        text::items(lock.get("package")).iter().flat_map(|one| text::entries(one.get("dependencies")));
+    if !needed.any(|(name, _)| package_name(name) == own_name) {
+        super::package::leave_out_version(&mut sent);
+    }
+    let name = joined(&base, "pyproject.toml");
+    let whole = sent.to_string();
+    outline.put(name.clone(), &whole);
+    // The hash by which Poetry knows a stale lock file covers the logins in URLs.
+    if outline.files.get(&name).and_then(Content::text).as_ref() != Some(&whole) {
+        outline.with_logins.insert(name, whole);
+    }
+    Ok(())
+}
+
+/// Whether `poetry install` installs a package of the lock file.
+fn is_selected(package: &Value, table: &Table, outline: &Outline) -> bool {
+    let selection = &outline.recipe.selection;
+    let name = package_name(package.get("name").and_then(Value::as_str).unwrap_or_default());
+    let is_optional = package.get("optional").and_then(Value::as_bool) == Some(true);
+    let mut own_groups = Vec::from_iter(text::strings(package.get("groups")));
+    // Before version 2.1, a lock file does not name them.
+    if own_groups.is_empty() {
+        for (group, details) in text::entries(text::get(table, "tool.poetry.group")) {
+            if text::entries(details.get("dependencies")).any(|(other, _)| package_name(other) == name) {
+                own_groups.push(group);
+            }
+        }
+    }
+    let is_wanted = |group: &&str| *group == "main" || selection.groups.iter().any(|name| name == group);
+    (own_groups.is_empty() || own_groups.iter().any(is_wanted))
+        && (!is_optional || !selection.extras.is_empty())
+}
+
+fn name_of(table: &Table) -> String {
+    let name = ["project.name", "tool.poetry.name"].iter().find_map(|key| text::get(table, key)?.as_str());
+    package_name(name.unwrap_or_default())
+}
+
+/// The environment that Poetry keeps outside of the project in this directory.
+pub(crate) fn environment_of(directory: &Path) -> Option<PathBuf> {
+    const MAX_NAME_CHARACTERS: usize = 42;
+    const HASH_CHARACTERS: usize = 8;
+    if !directory.join("poetry.lock").is_file() {
+        return None;
+    }
+    let name = name_of(&text::table(&directory.join("pyproject.toml")).ok()?);
+    let name = if name.is_empty() { "non-package-mode" } else { &name };
+    let digest = Digest::of(directory.as_os_str().as_encoded_bytes());
+    let hash = base64::engine::general_purpose::URL_SAFE.encode(digest.0);
+    let stem = format!("{name:.MAX_NAME_CHARACTERS$}-{hash:.HASH_CHARACTERS$}");
+    let all = User::of_process().poetry_environments();
+    // `poetry env use` records its choice.
+    let chosen = text::optional_table(&all.join("envs.toml")).ok()?;
+    if let Some(minor) = chosen.get(&stem).and_then(|choice| choice.get("minor")?.as_str()) {
+        return Some(all.join(format!("{stem}-py{minor}")));
+    }
+    let entries = all.read_dir().ok()?.flatten();
+    let own = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&stem));
+    let newest = own.max_by_key(|entry| entry.metadata().and_then(|facts| facts.modified()).ok());
+    newest.map(|entry| entry.path())
+}
+
 /// The groups that are not optional, and the selected ones.
-fn groups(table: &Table, selected: &[String]) -> Vec<String> {
+pub(crate) fn groups(table: &Table, selected: &[String]) -> Vec<String> {
     let settings = text::get(table, "tool.poetry.group");
     let named = text::entries(settings).chain(text::entries(table.get("dependency-groups")));
     let legacy = text::get(table, "tool.poetry.dev-dependencies").map(|_| "dev");
@@ -68,8 +163,7 @@ fn groups(table: &Table, selected: &[String]) -> Vec<String> {
 
 /// Many applications have no package, and are installed with `--no-root`.
 fn has_package(directory: &Path, table: &Table) -> bool {
-    let name = ["project.name", "tool.poetry.name"].iter().find_map(|key| text::get(table, key)?.as_str());
-    let module = package_name(name.unwrap_or_default()).replace('-', "_");
+    let module = name_of(table).replace('-', "_");
     let places =
         [module.clone(), format!("{module}.py"), format!("src/{module}"), format!("src/{module}.py")];
     text::get(table, "tool.poetry.package-mode") != Some(&Value::Boolean(false))

@@ -2,9 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::outline::{Outline, is_archive};
+use super::outline::{Outline, joined};
 use super::package::extras_of;
+use super::{Source, parent};
 use crate::error::EnvironmentError;
+use crate::pip_syntax::{is_archive, lines, split_option};
+use crate::recipe::{REQUIREMENTS_FILE, Selection};
 use crate::text;
 
 /// Whether a file adds an index, among which pip and uv choose differently.
@@ -14,27 +17,68 @@ pub(super) fn has_extra_index(file: &Path) -> bool {
         .any(|line| split_option(line).0 == "--extra-index-url")
 }
 
-pub(super) fn describe(outline: &mut Outline, file: &Path) -> Result<(), EnvironmentError> {
-    // Pip resolves `-e .` from where it runs. For `requirements/dev.txt`, people run it in the project's directory.
-    let beside = file.parent().unwrap_or(file);
-    let goes_up = lines(&text::read(file)?).iter().any(|line| {
+/// The directory in which people run pip. It resolves `-e .` from there, also for `requirements/dev.txt`.
+pub(super) fn directory_of(source: &Source) -> &Path {
+    let beside = parent(&source.file);
+    let goes_up = |line: &String| {
         let (option, value) = split_option(line);
         ["", "-e", "--editable"].contains(&option) && value.starts_with("..")
-    });
+    };
+    if source.is_package() || lines(&text::read(&source.file).unwrap_or_default()).iter().any(goes_up) {
+        return beside;
+    }
     let is_project =
         |above: &&Path| ["pyproject.toml", "setup.py"].iter().any(|name| above.join(name).is_file());
-    let directory =
-        outline.upwards(beside).into_iter().find(is_project).filter(|_| !goes_up).unwrap_or(beside);
+    beside.ancestors().take_while(|above| above.starts_with(&source.root)).find(is_project).unwrap_or(beside)
+}
+
+/// The line that installs the project with these extras.
+pub(super) fn of_project(file: &Path, extras: &[String]) -> Result<String, EnvironmentError> {
+    if extras.iter().any(|name| name == "*") {
+        return Err(EnvironmentError::invalid(file, "pip cannot install all extras; name each of them"));
+    }
+    Ok(if extras.is_empty() { "-e .".to_owned() } else { format!("-e .[{}]", extras.join(",")) })
+}
+
+pub(super) fn describe(
+    outline: &mut Outline,
+    source: &Source,
+    selection: &Selection,
+) -> Result<(), EnvironmentError> {
+    let file = &source.file;
+    let directory = directory_of(source);
+    let has_project = source.is_package() || source.additions.has_project;
+    if !selection.groups.is_empty() || (!selection.extras.is_empty() && !has_project) {
+        let problem = if has_project {
+            "this file has no groups; choose its extras with --extra"
+        } else {
+            "this file has no extras or groups; add a line such as `-e .[NAME]` for pip to it"
+        };
+        return Err(EnvironmentError::invalid(file, problem));
+    }
     outline.recipe.directory = outline.name(directory)?;
-    outline.recipe.file = outline.name(file)?;
-    add_lines(outline, outline.recipe.file.clone(), lines(&text::read(file)?), directory)?;
+    let mut added = source.additions.requirements.clone();
+    if has_project {
+        added.push(of_project(file, &selection.extras)?);
+    }
+    if added.is_empty() {
+        outline.recipe.file = outline.name(file)?;
+        add_lines(outline, outline.recipe.file.clone(), lines(&text::read(file)?), directory)?;
+    } else {
+        if !source.is_package() {
+            let path = grey_files::portable(file.strip_prefix(directory).unwrap_or(file));
+            added.insert(0, format!("-r {}", String::from_utf8_lossy(&path)));
+        }
+        outline.recipe.file = joined(&outline.recipe.directory, REQUIREMENTS_FILE);
+        add_lines(outline, outline.recipe.file.clone(), added, directory)?;
+    }
     outline.add_uv_settings(directory)?;
-    outline.choose_python(beside, &outline.required_pythons());
+    outline.choose_python(parent(file), &outline.required_pythons());
     Ok(())
 }
 
 /// Adds a requirements file with these lines, and all that it names. Pip would run in `directory`.
-pub(super) fn add_lines(
+pub(crate) fn add_lines(
     outline: &mut Outline,
     name: String,
     first: Vec<String>,
@@ -64,25 +108,6 @@ fn without_editable_repository(line: &str) -> &str {
         ("-e" | "--editable", location) if location.contains("git+") => location,
         _ => line,
     }
-}
-
-/// The lines without comments and continuations.
-pub(crate) fn lines(text: &str) -> Vec<String> {
-    let words = |line: &str| {
-        line.split_whitespace().take_while(|word| !word.starts_with('#')).collect::<Vec<_>>().join(" ")
-    };
-    let joined = text.lines().map(|line| words(line) + "\n").collect::<String>().replace("\\\n", " ");
-    joined.lines().map(words).filter(|line| !line.is_empty()).collect()
-}
-
-/// The option of a line, which is empty for a requirement, and its value.
-pub(crate) fn split_option(line: &str) -> (&str, &str) {
-    let (option, value) = match line.as_bytes() {
-        [b'-', b'-', ..] => line.split_once([' ', '=']).unwrap_or((line, "")),
-        [b'-', ..] => line.split_at_checked(2).unwrap_or((line, "")),
-        _ => ("", line),
-    };
-    (option, value.trim_matches([' ', '=', '"', '\'']))
 }
 
 /// Adds the files that a line needs, and returns the requirements file that it includes.

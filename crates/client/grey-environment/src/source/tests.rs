@@ -24,7 +24,7 @@ impl Project {
 
     fn find(&self, directory: &str, command: &str) -> Result<Source, EnvironmentError> {
         let command: Vec<_> = command.split(' ').map(str::to_owned).collect();
-        Source::find(&self.path(directory), Some(&self.path("")), &command).map(Option::unwrap)
+        Search::new(&self.path(directory), Some(&self.path("")), &command).run().map(Option::unwrap)
     }
 
     /// All that the cache key has of the project.
@@ -41,7 +41,7 @@ fn package(name: &str, rest: &str) -> String {
 #[test]
 fn find_takes_the_script_that_runs_or_else_the_nearest_file() {
     let project = Project::with(&[
-        ("uv.lock", ""),
+        ("uv.lock", "[[package]]\ndependencies = []"),
         ("requirements.txt", ""),
         ("docs/requirements.txt", ""),
         ("src/a.py", "# /// script\n# ///\n"),
@@ -74,7 +74,7 @@ fn outline_changes_with_dependencies_and_with_nothing_else() {
         ),
         ("requirements.txt", "six\n", "\n# Comment\n"),
         ("run.py", "# /// script\n# dependencies = ['six']\n# ///\n", "print(1)"),
-        ("pixi.toml", "[dependencies]\nsix = '*'\n", "[tasks]\ntest = 'pytest'"),
+        ("pixi.toml", "[dependencies]\nsix = '*'\n[tasks]\nlint = 'ruff'\n", "test = 'pytest'"),
     ] {
         let project = Project::with(&[(name, content)]);
         let before = project.key().unwrap();
@@ -157,6 +157,10 @@ fn survey_takes_the_most_exact_file_and_names_the_others() {
         ("environment.yml requirements.txt", "requirements.txt", "environment.yml"),
         ("docs/requirements.txt src/requirements.txt", "src/requirements.txt", ""),
         ("pdm.lock pyproject.toml", "", "pdm.lock"),
+        ("pdm.lock requirements.txt", "requirements.txt", "pdm.lock"),
+        ("uv.lock poetry.lock", "poetry.lock", "uv.lock"),
+        ("environment.yml conda-lock.yml", "conda-lock.yml", "environment.yml"),
+        ("binder/environment.yml examples/requirements.txt requirements-docs.txt", "", ""),
     ] {
         let project = Project::with(&Vec::from_iter(files.split(' ').map(|name| (name, ""))));
         let root = project.path("").canonicalize().unwrap();

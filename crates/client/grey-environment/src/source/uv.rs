@@ -1,22 +1,25 @@
 //! Projects and workspaces of uv.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use toml::{Table, Value};
 
-use super::outline::Outline;
+use super::outline::{LocalPackage, Outline};
 use super::package::{is_package, members, pyproject, workspace_of};
+use super::{Source, parent};
 use crate::error::EnvironmentError;
-use crate::recipe::Selection;
+use crate::recipe::{Selection, UNKNOWN_VERSION};
+use crate::released;
+use crate::step::Content;
 use crate::text::{self, package_name};
 
-/// Describes the environment of `uv run` in this directory.
+/// Describes the environment of `uv run` in the directory of a source.
 pub(super) fn describe(
     outline: &mut Outline,
-    directory: &Path,
+    source: &Source,
     selection: Selection,
 ) -> Result<(), EnvironmentError> {
+    let directory = parent(&source.file);
     let workspace = workspace_of(directory, &outline.root)?.unwrap_or_else(|| directory.to_owned());
     outline.recipe.directory = outline.add_package(directory, false)?;
     outline.add_lock(&workspace.join("uv.lock"))?;
@@ -43,7 +46,37 @@ pub(super) fn describe(
         requirements.extend(of_groups(&table, &selection.groups));
     }
     outline.recipe.selection = selection;
-    outline.follow(requirements, None)
+    outline.follow(requirements, None)?;
+    if source.additions.has_project {
+        // Without a stub, because the lock file has this project as one that uv does not build.
+        outline.installed.push(LocalPackage { path: outline.recipe.directory.clone(), editable: true });
+    }
+    if !released::apply() {
+        leave_out_versions(outline);
+    }
+    Ok(())
+}
+
+/// Replaces the versions of the local packages on which no other one depends, so that a release builds nothing.
+fn leave_out_versions(outline: &mut Outline) {
+    const SEPARATOR: &str = "\n[[package]]\n";
+    let Some(lock_name) = outline.recipe.lock.clone() else { return };
+    let lock = outline.files.get(&lock_name).and_then(Content::text).unwrap_or_default();
+    // Parsing a large lock file would take longer than the rest of a run, and uv always writes it in the same form.
+    let mut entries = Vec::from_iter(lock.split(SEPARATOR).map(str::to_owned));
+    for (path, table) in outline.packages.clone() {
+        let field = |key| text::get(&table, key).and_then(Value::as_str);
+        let (Some(name), Some(version)) = (field("project.name"), field("project.version")) else { continue };
+        let own_line = format!("name = \"{}\"", package_name(name));
+        let start = format!("{own_line}\nversion = \"{version}\"\n");
+        let is_needed = entries.iter().any(|entry| !entry.starts_with(&start) && entry.contains(&own_line));
+        let Some(entry) = entries.iter_mut().find(|entry| entry.starts_with(&start)) else { continue };
+        if !is_needed {
+            *entry = entry.replacen(&start, &format!("{own_line}\nversion = \"{UNKNOWN_VERSION}\"\n"), 1);
+            outline.leave_out_version(&path);
+        }
+    }
+    outline.files.insert(lock_name, Content::Bytes(entries.join(SEPARATOR).into()));
 }
 
 /// The requirements of the default groups and of the selected ones.

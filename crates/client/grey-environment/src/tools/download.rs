@@ -1,4 +1,4 @@
-//! Downloads uv and pixi for a worker that lacks them, from where the build gets its packages anyway.
+//! Downloads the tools for a worker that lacks them, from where the build gets its packages anyway.
 
 use std::collections::BTreeMap;
 use std::env::consts::ARCH;
@@ -6,6 +6,7 @@ use std::error::Error;
 use std::io::{BufReader, Read};
 use std::time::Duration;
 
+use bzip2::bufread::BzDecoder;
 use flate2::bufread::DeflateDecoder;
 use grey_proof::Digest;
 use rawzip::{CompressionMethod, ZipArchive};
@@ -31,10 +32,16 @@ const UV_WHEELS: [(&str, &str, &str); 2] = [
         "8e0f49f43a6b8dffa1101e53543e751f8ef2b89e2554b820dfd556bc4a4ae3c3",
     ),
 ];
-const PIXI_RELEASE: &str = "pixi-0.69.0-";
-/// The build and SHA-256 of pixi for x86-64. For other CPUs and versions, they come from the channel's index.
-const PIXI_X86_64: (&str, &str) =
-    ("ha759004_0", "b6426645b55f1a20c1160635d6e2bf336889a0ccbb5db84481469c6947d9de08");
+const PIXI: CondaTool = CondaTool {
+    name: "pixi",
+    version: "0.69.0",
+    x86_64: ("ha759004_0.conda", "b6426645b55f1a20c1160635d6e2bf336889a0ccbb5db84481469c6947d9de08"),
+};
+const MICROMAMBA: CondaTool = CondaTool {
+    name: "micromamba",
+    version: "2.9.0",
+    x86_64: ("0.tar.bz2", "8761c382127e6363bd9e0a2451aa3ef90d071a79133f736e2f759a3bf13040dd"),
+};
 const PYPI: &str = "https://pypi.org/simple";
 const CONDA_FORGE: &str = "https://conda.anaconda.org/conda-forge/";
 const MAX_DOWNLOAD_BYTES: usize = 256 << 20;
@@ -43,6 +50,14 @@ const MAX_TRIES: u32 = 3;
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Failure = Box<dyn Error>;
+
+/// A program from conda-forge.
+struct CondaTool {
+    name: &'static str,
+    version: &'static str,
+    /// The end of its file's name, and its SHA-256. For other CPUs and versions, they come from the channel's index.
+    x86_64: (&'static str, &'static str),
+}
 
 /// The program uv.
 pub(super) fn uv(settings: &ToolSettings, credentials: &Credentials) -> Result<Vec<u8>, EnvironmentError> {
@@ -86,34 +101,68 @@ pub(super) fn pixi(settings: &ToolSettings, credentials: &Credentials) -> Result
         Some((rest.len(), format!("{}{rest}", mirror.trim_end_matches('/'))))
     });
     let channel = mirrors.min().map_or(CONDA_FORGE.to_owned(), |(_, channel)| channel);
-    eprintln!("Downloading pixi from {channel}");
+    from_channel(&PIXI, &channel, settings, credentials)
+}
+
+/// The program micromamba.
+pub(super) fn micromamba(
+    settings: &ToolSettings,
+    credentials: &Credentials,
+) -> Result<Vec<u8>, EnvironmentError> {
+    let setting = |key: &str| text::strings(text::get(&settings.conda, key)).next();
+    let above = setting("custom_channels.conda-forge").or(setting("channel_alias"));
+    let channel = match (setting("mirrored_channels.conda-forge"), above) {
+        (Some(mirror), _) => format!("{}/", mirror.trim_end_matches('/')),
+        (None, Some(above)) => format!("{}/conda-forge/", above.trim_end_matches('/')),
+        (None, None) => CONDA_FORGE.to_owned(),
+    };
+    from_channel(&MICROMAMBA, &channel, settings, credentials)
+}
+
+fn from_channel(
+    tool: &CondaTool,
+    channel: &str,
+    settings: &ToolSettings,
+    credentials: &Credentials,
+) -> Result<Vec<u8>, EnvironmentError> {
+    let name = tool.name;
+    eprintln!("Downloading {name} from {channel}");
     let download = || -> Result<Vec<u8>, Failure> {
         let web = Web::new(settings, credentials)?;
-        let release = settings
-            .versions
-            .get("pixi")
-            .map_or(PIXI_RELEASE.to_owned(), |version| format!("pixi-{version}-"));
+        let version = settings.versions.get(name).map_or(tool.version, String::as_str);
+        let release = format!("{name}-{version}-");
         let (url, digest) = match ARCH {
-            "x86_64" if release == PIXI_RELEASE => {
-                (format!("{channel}linux-64/{PIXI_RELEASE}{}.conda", PIXI_X86_64.0), PIXI_X86_64.1.to_owned())
+            "x86_64" if version == tool.version => {
+                (format!("{channel}linux-64/{release}{}", tool.x86_64.0), tool.x86_64.1.to_owned())
             }
-            _ => listed_pixi(&web, &format!("{channel}linux-{}", ARCH.trim_start_matches("x86_")), &release)?,
+            _ => listed(&web, &format!("{channel}{}", conda_platform()), &release)?,
         };
         let package = web.verified(&url, &digest)?;
-        let files = zip_member(&package, |name| name.starts_with(b"pkg-"))?.ok_or("the package is empty")?;
-        for entry in tar::Archive::new(StreamingDecoder::new(files)?).entries()? {
+        let files: Box<dyn Read> = if url.ends_with(".tar.bz2") {
+            Box::new(BzDecoder::new(package.as_slice()))
+        } else {
+            let packed =
+                zip_member(&package, |name| name.starts_with(b"pkg-"))?.ok_or("the package is empty")?;
+            Box::new(StreamingDecoder::new(packed)?)
+        };
+        for entry in tar::Archive::new(files).entries()? {
             let entry = entry?;
-            if *entry.path_bytes() == *b"bin/pixi" {
+            if entry.path_bytes().strip_prefix(b"bin/") == Some(name.as_bytes()) {
                 return unpacked(entry);
             }
         }
         Err("the package has no program".into())
     };
-    download().map_err(|failure| explained("pixi", &channel, &*failure))
+    download().map_err(|failure| explained(name, channel, &*failure))
 }
 
-/// The URL and SHA-256 of pixi in a directory of a channel.
-fn listed_pixi(web: &Web, directory: &str, release: &str) -> Result<(String, String), Failure> {
+/// Conda's name of this machine's system and CPU.
+pub(crate) fn conda_platform() -> String {
+    format!("linux-{}", ARCH.trim_start_matches("x86_"))
+}
+
+/// The URL and SHA-256 of a release in a directory of a channel.
+fn listed(web: &Web, directory: &str, release: &str) -> Result<(String, String), Failure> {
     #[derive(Deserialize)]
     struct Record {
         sha256: Option<String>,
@@ -122,17 +171,20 @@ fn listed_pixi(web: &Web, directory: &str, release: &str) -> Result<(String, Str
     struct Index {
         #[serde(rename = "packages.conda")]
         packages: BTreeMap<String, Record>,
+        #[serde(rename = "packages", default)]
+        older_packages: BTreeMap<String, Record>,
     }
     let (_, packed) = web.get(&format!("{directory}/repodata.json.zst"))?;
     let json = StreamingDecoder::new(packed.as_slice())?.take(MAX_UNPACKED_BYTES);
     let index: Index = serde_json::from_reader(BufReader::new(json))?;
-    let mut builds = index.packages.into_iter().filter(|(name, _)| name.starts_with(release));
+    let all = index.packages.into_iter().chain(index.older_packages);
+    let mut builds = all.filter(|(name, _)| name.starts_with(release));
     let found = builds.find_map(|(name, record)| Some((format!("{directory}/{name}"), record.sha256?)));
     found.ok_or_else(|| format!("the channel has no {release}* for {ARCH}").into())
 }
 
 /// The index that takes the place of PyPI.
-fn default_index(settings: &ToolSettings) -> &str {
+pub(super) fn default_index(settings: &ToolSettings) -> &str {
     let variable = ["UV_DEFAULT_INDEX", "UV_INDEX_URL"].iter().find_map(|name| settings.variables.get(*name));
     let indexes = text::items(settings.uv.get("index"));
     let listed = [

@@ -1,4 +1,4 @@
-//! Runs uv and pixi inside of a build task, with the user's settings.
+//! Runs uv, pixi and micromamba inside of a build task, with the user's settings.
 
 mod download;
 
@@ -9,17 +9,25 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
+use base64::Engine;
+pub(crate) use download::conda_platform;
 use grey_image_manifest::layer::PREFIX_BYTES;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use crate::error::EnvironmentError;
-use crate::recipe::{CREDENTIALS_VARIABLE, Credentials, Login, SETTINGS_FILE, ToolSettings};
+use crate::recipe::{CREDENTIALS_VARIABLE, Credentials, Login, ToolSettings};
+use crate::settings::Urls;
 use crate::text;
 
 /// Older versions on a worker are passed over, because the build is not tested with them.
 const OLDEST_UV: [u32; 2] = [0, 12];
 const OLDEST_PIXI: [u32; 2] = [0, 69];
+const OLDEST_MICROMAMBA: [u32; 2] = [2, 9];
+/// The places at which systems keep their certificates of authorities.
+const CERTIFICATES: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
 const MAX_WARNINGS: usize = 20;
 const NETRC: &str = "home/.netrc";
@@ -35,10 +43,11 @@ pub(crate) struct BuildTask {
     credentials: Credentials,
     uv: OnceLock<Tool>,
     pixi: OnceLock<Tool>,
+    micromamba: OnceLock<Tool>,
     warnings: Mutex<Vec<String>>,
 }
 
-/// A copy of uv or pixi.
+/// A copy of a tool.
 #[derive(Clone)]
 struct Tool {
     program: PathBuf,
@@ -48,13 +57,16 @@ struct Tool {
 impl Tool {
     fn at(program: PathBuf) -> Option<Tool> {
         let ran = Command::new(&program).arg("--version").env_remove(CREDENTIALS_VARIABLE).output().ok()?;
-        let version = String::from_utf8_lossy(&ran.stdout).split_whitespace().nth(1)?.to_owned();
+        let printed = String::from_utf8_lossy(&ran.stdout);
+        let is_version = |word: &&str| word.starts_with(|first: char| first.is_ascii_digit());
+        let version = printed.split_whitespace().find(is_version)?.to_owned();
         Some(Tool { program, version })
     }
 }
 
 impl BuildTask {
-    pub fn of_process() -> Result<BuildTask, EnvironmentError> {
+    /// `settings_file` is the input with the settings.
+    pub fn of_process(settings_file: &str) -> Result<BuildTask, EnvironmentError> {
         let unsupported = |problem: &str| EnvironmentError::Unsupported(problem.to_owned());
         let out = std::env::var_os(grey_variables::OUT)
             .ok_or_else(|| unsupported("this command runs only inside of a task"))?;
@@ -70,13 +82,17 @@ impl BuildTask {
                 .map_err(|_| unsupported("the credentials of the build are damaged"))?,
             Err(_) => Credentials::default(),
         };
-        let settings: ToolSettings = read_json(&inputs.join(SETTINGS_FILE))?;
+        let settings: ToolSettings = read_json(&inputs.join(settings_file))?;
         write(&scratch.join("home/.config/uv/uv.toml"), settings.uv.to_string())?;
         write(&scratch.join("home/.pixi/config.toml"), settings.pixi.to_string())?;
         // The search of uv for a project's settings ends here, and never reaches the worker's directories.
         write(&scratch.join("uv.toml"), "")?;
         write(&scratch.join(NETRC), netrc(&credentials))?;
         write(&scratch.join(PIXI_LOGINS), text::json(&credentials.hosts)?)?;
+        write(&scratch.join("home/.mamba/auth/authentication.json"), mamba_logins(&credentials))?;
+        for (variable, text) in &settings.files {
+            write(&scratch.join("settings").join(variable), text)?;
+        }
         Ok(BuildTask {
             inputs,
             out: out.into(),
@@ -85,6 +101,7 @@ impl BuildTask {
             credentials,
             uv: OnceLock::new(),
             pixi: OnceLock::new(),
+            micromamba: OnceLock::new(),
             warnings: Mutex::default(),
         })
     }
@@ -108,6 +125,60 @@ impl BuildTask {
             .env("PIXI_CACHE_DIR", self.scratch.join("pixi-cache"))
             .env("PIXI_TLS_ROOT_CERTS", "system");
         Ok(command)
+    }
+
+    /// The same of micromamba.
+    pub fn micromamba(&self) -> Result<Command, EnvironmentError> {
+        let mut command =
+            self.tool(&self.micromamba, "micromamba", OLDEST_MICROMAMBA, download::micromamba)?;
+        command.env("MAMBA_ROOT_PREFIX", self.scratch.join("mamba"));
+        for (option, value) in &self.settings.pip {
+            command.env(format!("PIP_{}", option.to_ascii_uppercase().replace('-', "_")), value);
+        }
+        if !self.settings.pip.contains_key("index-url") {
+            command.env("PIP_INDEX_URL", download::default_index(&self.settings));
+        }
+        if let Some(file) = self.certificates() {
+            command.env("CONDA_SSL_VERIFY", file);
+        }
+        Ok(command)
+    }
+
+    /// A program with the user's settings, and with a home of its own.
+    pub fn program(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        command
+            .envs(&self.settings.variables)
+            .envs(&self.credentials.proxies)
+            .env("HOME", self.scratch.join("home"))
+            .env("NO_COLOR", "1");
+        for variable in self.settings.files.keys() {
+            command.env(variable, self.scratch.join("settings").join(variable));
+        }
+        // These programs would trust only the certificates that they bring.
+        if let Some(file) = self.certificates() {
+            command.env("REQUESTS_CA_BUNDLE", file).env("NODE_EXTRA_CA_CERTS", file);
+        }
+        command
+    }
+
+    fn certificates(&self) -> Option<&str> {
+        let own = self.settings.variables.get("SSL_CERT_FILE").map(String::as_str);
+        own.into_iter().chain(CERTIFICATES).find(|file| Path::new(file).is_file())
+    }
+
+    /// Gives the files below `root` the logins that the client has taken out of their URLs.
+    pub fn restore_logins(&self, root: &Path) -> Result<(), EnvironmentError> {
+        for (path, text) in &self.credentials.files {
+            // No cache key covers a secret, so it must not change anything else.
+            if text::read(&root.join(path))? != Urls::default().strip(text) {
+                return Err(EnvironmentError::Unsupported(
+                    "the credentials of the build are damaged".to_owned(),
+                ));
+            }
+            write(&root.join(path), text)?;
+        }
+        Ok(())
     }
 
     fn tool(
@@ -138,13 +209,7 @@ impl BuildTask {
                 })?
             }
         };
-        let mut command = Command::new(&known.get_or_init(|| tool).program);
-        command
-            .envs(&self.settings.variables)
-            .envs(&self.credentials.proxies)
-            .env("HOME", self.scratch.join("home"))
-            .env("NO_COLOR", "1");
-        Ok(command)
+        Ok(self.program(&known.get_or_init(|| tool).program))
     }
 
     /// The version of the pixi that has run.
@@ -186,7 +251,18 @@ impl BuildTask {
         self.execute(command, |stdout| self.forward(stdout))
     }
 
-    /// The same, but returns its stdout.
+    /// Runs a program whose failure is no error, and drops its output.
+    pub fn succeeds(&self, command: &mut Command) -> Result<bool, EnvironmentError> {
+        let program = PathBuf::from(command.get_program());
+        command
+            .env_remove(CREDENTIALS_VARIABLE)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        Ok(command.status().map_err(EnvironmentError::io(&program))?.success())
+    }
+
+    /// Like [`BuildTask::run`], but returns its stdout.
     pub fn output(&self, command: &mut Command) -> Result<String, EnvironmentError> {
         self.execute(command, |stdout| io::read_to_string(stdout.take(MAX_OUTPUT_BYTES)))
     }
@@ -219,7 +295,7 @@ impl BuildTask {
                 .chain(subcommand)
                 .map(|word| word.to_string_lossy())
                 .collect();
-            let tool = [&self.uv, &self.pixi]
+            let tool = [&self.uv, &self.pixi, &self.micromamba]
                 .into_iter()
                 .filter_map(OnceLock::get)
                 .find(|tool| tool.program == program);
@@ -281,6 +357,22 @@ fn netrc(credentials: &Credentials) -> String {
         Login::BearerToken(_) | Login::CondaToken(_) => None,
     };
     credentials.hosts.iter().filter_map(entry).collect()
+}
+
+fn mamba_logins(credentials: &Credentials) -> String {
+    let mut hosts = serde_json::Map::new();
+    for (host, login) in &credentials.hosts {
+        let written = match login {
+            Login::Basic { username, password } => {
+                let password = base64::engine::general_purpose::STANDARD.encode(password);
+                json!({ "type": "BasicHTTPAuthentication", "user": username, "password": password })
+            }
+            Login::BearerToken(token) => json!({ "type": "BearerToken", "token": token }),
+            Login::CondaToken(token) => json!({ "type": "CondaToken", "token": token }),
+        };
+        hosts.insert(host.clone(), written);
+    }
+    json!(hosts).to_string()
 }
 
 /// The numbers in a text such as `uv 0.9.1`, by which versions are compared.

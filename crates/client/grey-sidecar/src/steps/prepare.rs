@@ -114,6 +114,7 @@ pub fn prepare(request: &Request, host: Host, reporter: &dyn Reporter) -> Result
         "project": project.as_deref().map(crate::paths::written),
         "rehashes": Reading::default().rehashes(),
         "is_isolated": is_isolated(&task),
+        "has_packages": built.iter().any(|built| built.has_packages),
         "output_ends": Vec::from_iter(task.optional_outputs.iter().flat_map(|pattern| ends_of(pattern))),
     }))
 }
@@ -138,7 +139,10 @@ fn submission(
         let mut prepared = options.prepare(&command, defaults, inputs)?;
         prepared.request.tenant.clone_from(&request.tenant);
         if !needs_environment(&prepared, options, request.interpreter) {
-            prepared.environments.clear();
+            prepared.environments.retain(|(_, wanted)| wanted.setup.is_some());
+            for (_, wanted) in &mut prepared.environments {
+                wanted.choice = EnvironmentChoice::None;
+            }
         }
         Ok(prepared)
     });

@@ -25,6 +25,7 @@ pub(super) fn add(snapshot: &mut Snapshot, inputs: &Inputs, built: &[Built], her
     let OtherReads { files, packed, has_patterns } = inputs.other_reads();
     let mut others = [files, inputs.unsent_rules()].concat();
     others.extend(built.iter().map(|built| built.source.clone()).filter(|source| source.is_file()));
+    others.extend(built.iter().flat_map(|built| built.evidence.files.clone()));
     for path in others {
         // A symlink can get another target, and its target other data.
         snapshot.files.extend(path.canonicalize());

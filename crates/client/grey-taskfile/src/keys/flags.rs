@@ -112,7 +112,8 @@ mod tests {
     #[test]
     fn every_option_of_a_task_has_a_flag() {
         let flagged: Vec<String> = task_flags().iter().map(TaskFlag::api_field).collect();
-        for option in OPTIONS {
+        // A command line would have two commands. A setup belongs to a project, where each person accepts it.
+        for option in OPTIONS.iter().filter(|option| option.name != "setup") {
             let fields = match option.shape {
                 Shape::Table(table) => {
                     table.fields().map(|field| format!("{}.{}", option.api, field.api)).collect()

@@ -31,14 +31,14 @@ pub static OPTIONS: &[Field] = &[
     field(
         "environment",
         "Python and its packages: `auto` for the project's lock file, the path of a lock file, \
-         `requirements.txt`, `environment.yml` or script, `local` for the one on this machine, or `none`. In version 2, a project with a \
+         `requirements.txt`, `environment.yml`, `setup.py` or script, `local` for the one on this machine, or `none`. In version 2, a project with a \
          lock file and no image defaults to `auto`.",
         Shape::Text(&ANY),
     )
     .api("environment_layers")
     .flag(flag("environment", "SOURCE", ENVIRONMENT).form(Form::Path).help(
         "Python and its packages: `auto` for the project's lock file, the path of a lock file, \
-         requirements.txt, environment.yml or script, `local` for the one on this machine, or `none`",
+         requirements.txt, environment.yml, setup.py or script, `local` for the one on this machine, or `none`",
     )),
     field("extras", "Extras of the project to install in the environment; `*` for all.", NAMES)
         .api("environment_layers")
@@ -59,9 +59,11 @@ pub static OPTIONS: &[Field] = &[
     )
     .api("environment_layers")
     .flag(flag("index-strategy", "STRATEGY", ENVIRONMENT)),
-    field("tools", "The versions of `uv` and `pixi` that build the environment.", Shape::Map(&VARIABLE, &WORD, 2))
+    field("tools", "The versions of `uv`, `poetry`, `pixi` and `micromamba` that build the environment.", Shape::Map(&VARIABLE, &WORD, 4))
         .api("environment_layers")
         .flag(flag("tool", "NAME=VERSION", ENVIRONMENT).form(Form::Own(|text| words::variable(text).map(entry)))),
+    field("setup", "A command that installs the packages of another language, once for all tasks.", Shape::Table(&SETUP))
+        .api("environment_layers"),
     field("env", "Environment variables.", Shape::Map(&VARIABLE, &WORD, limits::ENVIRONMENT_VARIABLES))
         .merge(Merge::Add)
         .flag(
@@ -363,6 +365,27 @@ static MOUNT: Table = Table {
     is_useful_in_part: false,
     schema: None,
 };
+
+static SETUP: Table = Table {
+    name: "Setup",
+    about: "A command such as `npm ci`. It runs once, and each task gets the files that it has written.",
+    fields: &[&[
+        field("command", "The program and its arguments.", Shape::Command),
+        field(
+            "files",
+            "The files and directories of the project that it reads, with wildcards. It runs again when one changes.",
+            Shape::List(&SETUP_FILE, 0, limits::INPUT_FILES),
+        ),
+    ]],
+    required: &["command"],
+    one_of: &[],
+    exclusive: &[],
+    short_for: None,
+    may_be_null: false,
+    is_useful_in_part: false,
+    schema: None,
+};
+static SETUP_FILE: Shape = Shape::Text(&ANY);
 
 static RETRIES: Table = Table {
     name: "Retries",

@@ -147,6 +147,8 @@ pub static PERSONAL: Table = Table {
         field("secret_variables", "Credentials of your shell that commands get as secrets.", TEXTS),
         field("copied_links", "Symlinks whose data is copied for tasks.", TEXTS),
         field("links_in_place", "Symlinks that tasks follow on their workers.", TEXTS),
+        field("accepted", "The setups that may run, and the environments that may be copied.", TEXTS),
+        field("declined", "Those that tasks do without.", TEXTS),
         field("defaults", "Defaults for your tasks.", Shape::Table(&DEFAULTS)),
     ]],
     required: &[],
@@ -454,7 +456,11 @@ mod tests {
         let description = serde_json::to_value(grey_api::openapi()).unwrap();
         let properties =
             |name: &str| description["components"]["schemas"][name]["properties"].as_object().unwrap();
-        let nested = OPTIONS.iter().filter_map(|option| inner(&option.shape));
+        // The API has only the layers that the client builds from the keys of an environment.
+        let nested = OPTIONS
+            .iter()
+            .filter(|option| option.api != "environment_layers")
+            .filter_map(|option| inner(&option.shape));
         for table in nested.chain([&TASK]) {
             let fields = properties(&format!("{}Request", table.name));
             // No key declares a channel: a task file says all that its tasks get. Commands set the others.

@@ -53,6 +53,8 @@ const FREE_KEYS: &[&str] = &[
     "requeue",
     "resume",
     "retries",
+    // It runs only after the user has accepted it.
+    "setup",
     "stop_grace",
     "timeout",
     "tools",

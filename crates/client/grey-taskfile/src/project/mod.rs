@@ -6,5 +6,5 @@ mod personal;
 
 pub use defaults::{DEFAULTS_FILE, ProjectDefaults};
 pub(crate) use environment::DefaultSource;
-pub use environment::{EnvironmentChoice, WantedEnvironment};
+pub use environment::{EnvironmentChoice, WantedEnvironment, WantedSetup};
 pub use personal::Personal;

@@ -24,6 +24,8 @@ pub struct Personal {
     pub secret_variables: Vec<String>,
     pub copied_links: Vec<String>,
     pub links_in_place: Vec<String>,
+    pub accepted: Vec<String>,
+    pub declined: Vec<String>,
     pub(super) defaults: Options,
 }
 

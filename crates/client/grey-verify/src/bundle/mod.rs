@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use grey_client::environment::{Environments, directory_of, find_defaults};
 use grey_client::error::Error;
-use grey_client::files::local_inputs::{Reading, for_verification};
+use grey_client::files::local_inputs::for_verification;
 use grey_client::files::registry::Pulls;
 use grey_client::results::bundle::UNSUCCESSFUL_ATTACHMENT;
 use grey_client::{Progress, Reporter};
@@ -228,7 +228,7 @@ fn compare_files(
             grey_taskfile::Context { defaults: defaults.as_ref(), rules, cache: None, is_indexed_as_cached };
         let read = || grey_taskfile::read_in(&path, inputs, context);
         let mut prepared = reporter.during_blocking("hashing the inputs", read)?;
-        let environments = Environments::of(&prepared, &Reading::default())?;
+        let environments = Environments::of_files(&prepared)?;
         environments.stand_in(&mut prepared.request);
         // The flag wins, as it does at a submission.
         prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());

@@ -31,7 +31,7 @@ pub(super) fn compare<T>(
         return Ok((compared, Rules::Present));
     }
     if present.is_err() || findings.has_other_tasks() {
-        let released = grey_environment::released::with_released_texts(|| {
+        let released = grey_environment::released::with_released_rules(|| {
             compare(Rules::Released, false, &mut released_findings)
         });
         // A file that only the earlier rules can read is also contradicted by them.

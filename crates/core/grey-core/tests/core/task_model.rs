@@ -329,3 +329,21 @@ fn rerun_has_the_task_and_the_webhook_and_nothing_else() {
         );
     }
 }
+
+#[test]
+fn selection_has_the_person_only_for_a_setup() {
+    let of_person = |step: &str, person: u8| {
+        let options = TaskOptions {
+            own_binary: Some(()),
+            person: Some(Box::new(Digest([person; 32]))),
+            ..Default::default()
+        };
+        let command = ["@grey", "build-environment", step].map(str::to_owned).into();
+        Selection::of(&TaskSpec { command, options: options.into(), ..stored() })
+    };
+    assert_eq!(
+        of_person("setup", 1).differences(&of_person("setup", 2)),
+        ["the setup is that of another person"]
+    );
+    assert!(of_person("packages", 1).differences(&of_person("packages", 2)).is_empty());
+}

@@ -1,16 +1,16 @@
-//! `grey environment build`: builds an environment, and runs nothing in it.
+//! `grey environment build` and `lock`: build an environment, and run nothing in it.
 
 use std::path::PathBuf;
 
-use grey_api::JobRequest;
-use grey_client::Progress;
+use grey_api::{Client, JobRequest};
 use grey_client::connection::session::{Target, connect};
-use grey_client::environment::Environments;
+use grey_client::environment::{Built, Environments, decide_as_recorded, file_name, write_lock};
 use grey_client::error::Error;
 use grey_client::files::local_inputs::Reading;
 use grey_client::files::upload;
 use grey_client::system::block_on;
 use grey_client::units::shown_size;
+use grey_client::{Progress, Reporter};
 use grey_taskfile::{JOB_SUBJECT, task_flags};
 
 use crate::cli::commands::work::run::TaskArguments;
@@ -55,6 +55,23 @@ pub struct BuildArguments {
     tenant: Option<String>,
 }
 
+/// Arguments of `grey environment lock`.
+#[derive(clap::Args)]
+pub struct LockArguments {
+    #[command(flatten)]
+    build: BuildArguments,
+    /// Replace a lock file that exists
+    #[arg(long)]
+    force: bool,
+}
+
+pub const LOCK_EXAMPLES: &str = "\
+Examples:
+  grey environment lock                           write conda-lock.yml, pylock.toml, uv.lock or pixi.lock
+  grey environment lock environment.yml --force   write it again after a change
+
+Later tasks take their packages from the new file, and `grey verify` can check them by its hashes.";
+
 fn hide_unlisted(argument: clap::Arg) -> clap::Arg {
     const OWN: [&str; 6] =
         ["source", "tenant", "build_env", "refresh_environment", "environment_network", "no_defaults"];
@@ -63,6 +80,30 @@ fn hide_unlisted(argument: clap::Arg) -> clap::Arg {
 }
 
 pub fn build(arguments: &BuildArguments, target: &Target, output: &Output) -> Result<u8, Error> {
+    with_each(arguments, true, target, output, async |built, _| {
+        let layers = built.environment_layers.iter();
+        let rows =
+            Vec::from_iter(layers.map(|layer| vec![layer.digest.clone(), shown_size(layer.size_bytes)]));
+        output.result(built, || table(&["LAYER", "SIZE"], &rows))
+    })
+}
+
+pub fn lock(arguments: &LockArguments, target: &Target, output: &Output) -> Result<u8, Error> {
+    with_each(&arguments.build, false, target, output, async |built, client| {
+        let file = write_lock(built, arguments.force, client).await?;
+        output.note(&format!("wrote {}; commit it with the project", file_name(&file)));
+        output.result(&serde_json::json!({ "file": file.to_string_lossy() }), String::new)
+    })
+}
+
+/// Builds the environment of the flags, and gives it to `take`.
+fn with_each(
+    arguments: &BuildArguments,
+    runs_setup: bool,
+    target: &Target,
+    output: &Output,
+    take: impl AsyncFn(&Built, &Client) -> Result<(), Error>,
+) -> Result<u8, Error> {
     output.must_not_be_names()?;
     let mut flags = arguments.setting.flags(&arguments.task.0, output)?.without_files();
     let reading = Reading::default();
@@ -76,8 +117,12 @@ pub fn build(arguments: &BuildArguments, target: &Target, output: &Output) -> Re
     {
         flags.add_path(flag, source);
     }
-    let prepared = output
+    let mut prepared = output
         .during_blocking("reading the inputs", || flags.prepare(&[], &job, reading.inputs(None, output)))?;
+    decide_as_recorded(&mut prepared, target.is_local())?;
+    if !runs_setup {
+        prepared.environments.iter_mut().for_each(|(_, wanted)| wanted.setup = None);
+    }
     let environments = Environments::of(&prepared, &reading)?;
     if environments.is_empty() {
         return Err(
@@ -92,10 +137,7 @@ pub fn build(arguments: &BuildArguments, target: &Target, output: &Output) -> Re
         for built in
             environments.provide(&mut request, &arguments.setting.build(), target, &client, output).await?
         {
-            let layers = built.environment_layers.iter();
-            let rows =
-                Vec::from_iter(layers.map(|layer| vec![layer.digest.clone(), shown_size(layer.size_bytes)]));
-            output.result(&built, || table(&["LAYER", "SIZE"], &rows))?;
+            take(&built, &client).await?;
         }
         Ok(0)
     })

@@ -39,6 +39,8 @@ pub(super) struct Place {
     /// The directory of the project in which a command starts, if that is not its top.
     start: Option<String>,
     environment: DefaultSource,
+    /// Whether the task names its setup itself, and does not get it from the defaults of the project.
+    has_own_setup: bool,
 }
 
 impl Entry {
@@ -68,7 +70,8 @@ impl Builder<'_> {
     pub(super) fn place(&mut self, entry: &mut Entry, mut options: Options) -> (Options, Place) {
         let is_command = entry.kind == Kind::Command;
         let environment = if self.is_version_2 { DefaultSource::LockFile } else { DefaultSource::None };
-        let mut place = Place { unnamed_project: None, start: None, environment };
+        let has_own_setup = options.contains_key("setup");
+        let mut place = Place { unnamed_project: None, start: None, environment, has_own_setup };
         let may_take_work_tree = is_command && entry.inputs.is_empty();
         let defaults =
             self.project_defaults.and_then(|defaults| defaults.for_task(may_take_work_tree, &options));
@@ -187,8 +190,13 @@ impl Builder<'_> {
         }
         let project = options.remove("project").and_then(|path| Some(self.directory.join(path.as_str()?)));
         let project = project.or_else(|| entry.project_files.as_ref().map(|_| self.directory.join(".")));
-        let environment =
-            WantedEnvironment::take(&mut options, self.directory, project.as_deref(), place.environment);
+        let environment = WantedEnvironment::take(
+            &mut options,
+            self.directory,
+            project.as_deref(),
+            place.environment,
+            place.has_own_setup,
+        );
         if let Some(top) = &project {
             let mut part = ProjectPart::default();
             if let Some(files) = &entry.project_files {

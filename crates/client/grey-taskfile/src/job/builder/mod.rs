@@ -492,7 +492,10 @@ impl<'a> Builder<'a> {
         beside::settle_time_order(&mut task, &self.prepared.inputs);
         task.output_directories = self.needs_output_directories(&task, kind, &self.prepared.inputs);
         self.tasks_bytes += serde_json::to_vec(&task).map_or(0, |json| json.len() + 1);
-        self.prepared.environments.extend(environment.map(|wanted| (self.positions.len(), wanted)));
+        if let Some(wanted) = environment {
+            let wanted = WantedEnvironment { is_command: kind == Kind::Command, ..wanted };
+            self.prepared.environments.push((self.positions.len(), wanted));
+        }
         self.prepared.request.tasks.push(task);
         self.prepared.facts.push(TaskFacts { kind, names_download_cache });
         self.positions.push(position);

@@ -64,19 +64,21 @@ fn signed_build(id: u64, task: &Task) -> Option<SignedBuild> {
     let (_, arguments) =
         task.program()?.command.split_first().filter(|(first, _)| *first == TaskRequest::OWN_BINARY)?;
     let files = || inputs.given.files.iter().filter(|input| !is_environment_layer(input) && !is_image(input));
-    files().all(|input| matches!(input.kind, InputKind::File | InputKind::Executable)).then_some(())?;
+    let is_file = |input: &&Input| matches!(input.kind, InputKind::File | InputKind::Executable);
     let outputs = task
         .success()?
         .files
         .iter()
         .map(|file| (String::from_utf8_lossy(&file.path).into_owned(), file.digest));
-    Some(SignedBuild {
+    let build = SignedBuild {
         task: id,
         arguments: arguments.to_vec(),
-        inputs: files().map(|input| (input.path.clone(), input.digest)).collect(),
+        inputs: files().filter(is_file).map(|input| (input.path.clone(), input.digest)).collect(),
         layers: layers_of(&inputs.given),
         outputs: outputs.collect(),
-    })
+    };
+    // A setup has an empty project, for the sake of its path. No verdict vouches for the packages of a setup.
+    (build.is_setup() || files().all(|input| is_file(&input))).then_some(build)
 }
 
 /// The things beside its files with which an author could have steered a build.

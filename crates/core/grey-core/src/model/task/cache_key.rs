@@ -40,7 +40,7 @@ pub struct Selection {
     always: [Factor; 6],
     secret_env: Factor,
     /// Each of these counts under its name.
-    if_set: [(&'static str, Factor); 13],
+    if_set: [(&'static str, Factor); 14],
 }
 
 /// The parts of a cluster that select the result of a task.
@@ -75,6 +75,8 @@ impl Selection {
         // The secrets of a build are credentials of indexes. They expire within hours, and select no package.
         let is_build = spec.builds_environment() && spec.policy().read_check == Some(ReadCheck::Off);
         let secret_env = secret_env.filter(|_| !is_build);
+        // Its secrets and its network let a submitter choose its result, which others would then run.
+        let owner = spec.options.person.as_deref().filter(|_| spec.runs_setup());
         // The warning comes a fixed time before the timeout, so the timeout decides how far the program gets.
         let warning = warning.map(|warning| (warning, spec.policy().timeout_ms));
         // Models match in any case.
@@ -113,6 +115,7 @@ impl Selection {
                     Factor::new("only one of them had a file or pipe as standard input", offered_input),
                 ),
                 ("private_inputs", Factor::new("other inputs are private", private_inputs)),
+                ("owner", Factor::new("the setup is that of another person", owner)),
             ],
         }
     }

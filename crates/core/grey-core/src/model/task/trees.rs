@@ -16,6 +16,8 @@ pub const ENVIRONMENT_LAYER_NAMES: [&str; limits::ENVIRONMENT_LAYERS] =
 
 /// The argument with which the worker's binary builds a layer.
 const BUILD_ARGUMENT: &str = "build-environment";
+/// The next argument, if that layer has the files of any command.
+const SETUP_ARGUMENT: &str = "setup";
 
 pub fn is_environment_layer(input: &Input) -> bool {
     input.kind == InputKind::Archive && ENVIRONMENT_LAYER_NAMES.contains(&input.path.as_str())
@@ -25,6 +27,11 @@ impl TaskSpec {
     /// Whether this is Grey's own task that builds a layer of an environment.
     pub fn builds_environment(&self) -> bool {
         self.options.own_binary.is_some() && self.command.get(1).is_some_and(|word| word == BUILD_ARGUMENT)
+    }
+
+    /// Whether this is the build that runs the setup of a project.
+    pub fn runs_setup(&self) -> bool {
+        self.builds_environment() && self.command.get(2).is_some_and(|word| word == SETUP_ARGUMENT)
     }
 }
 
