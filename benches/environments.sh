@@ -39,5 +39,14 @@ for round in $(seq "${ROUNDS:-7}"); do
   echo "# $round" >>project/train.py
   both edited
 done
+disk_kib() { du -sk data | cut -f1; }
+whole_kib=$(disk_kib)
+for package in idna tqdm attrs; do
+  in_project uv add --quiet --no-sync "$package"
+  both added
+done
 row "the first run, Grey / uv" first.grey first.uv
 row "after an edit, Grey / uv" edited.grey edited.uv
+row "one more package, Grey / uv" added.grey added.uv
+row "one more package / the first run, Grey" added.grey first.grey
+echo "disk for one more package: $((($(disk_kib) - whole_kib) / 3)) KiB of $whole_kib KiB"

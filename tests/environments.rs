@@ -4,5 +4,6 @@ mod commands;
 mod layers;
 mod own_packages;
 mod packages;
+mod parts;
 mod setup;
 mod sources;

@@ -27,8 +27,8 @@ fn user() -> Author {
 fn setup_of_a_project_runs_once_after_its_command_was_accepted() {
     let user = user();
     user.write("grey-project.toml", &format!("version = 2\n[defaults]\nproject = '.'\n{SETUP}"));
-    for command in ["run true", "run --ignored send true", "environment build"] {
-        user.says(125, &format!("grey {command}"), "the project asks to run `sh install.sh`");
+    for (status, command) in [(125, "run true"), (125, "run --ignored send true"), (3, "environment build")] {
+        user.says(status, &format!("grey {command}"), "the project asks to run `sh install.sh`");
     }
     assert!(!user.home.data().exists());
 

@@ -54,8 +54,7 @@ fn constraints_of_the_user_reach_the_build() {
 #[test]
 fn command_gets_the_source_and_the_optional_packages_that_are_installed() {
     let Some((user, _index)) = user() else { return };
-    let optional =
-        "optional-dependencies = { test = ['tester'], old = ['tiny<2', 'tester'], docs = ['docs'] }\n";
+    let optional = "optional-dependencies = { test = ['tester'], docs = ['docs'] }\n";
     user.write("pyproject.toml", &format!("{MANIFEST}{optional}"));
     user.exits(
         0,
@@ -122,4 +121,14 @@ fn lock_has_the_versions_of_the_build_and_closes_the_gap_of_a_study() {
         user.exits(0, "grey job proof j3 --bundle ../job.bundle --commands");
         user.says(0, "grey verify -v ../job.bundle --task-file job.toml --results ../out", "by their hashes");
     }
+}
+
+#[test]
+fn inactive_venv_settles_the_versions_and_a_stale_lock_file_is_named() {
+    let Some((user, _index)) = user() else { return };
+    user.write("requirements.txt", "tiny\n");
+    user.exits(0, "uv venv -q venv; uv pip install -q --python venv tiny==1.0");
+    user.prints("grey run venv/bin/tiny", "tiny 1.0\n");
+    user.exits(0, "grey environment lock; echo docs >> requirements.txt");
+    user.says(0, "grey run -q true", "pylock.toml lacks docs of requirements.txt");
 }

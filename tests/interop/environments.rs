@@ -173,6 +173,16 @@ fn poetry_installs_the_locked_versions_of_the_groups_that_are_not_optional() {
 }
 
 #[test]
+fn poetry_1_installs_a_package_and_passes_over_a_python_that_it_does_not_allow() {
+    let manifest = include_str!("poetry/pyproject.toml")
+        .replace("package-mode = false", "name = 'app'\nversion = '1'\ndescription = 'An app'\nauthors = []");
+    let lock = include_str!("poetry/poetry.lock").replace("lock-version = \"2.1\"", "lock-version = \"2.0\"");
+    let files = [("pyproject.toml", &*manifest), ("poetry.lock", &lock), (".python-version", "3.7")];
+    let Some(user) = author(&files) else { return };
+    user.prints("grey run python -c 'import six; print(six.__version__)'", "1.15.0\n");
+}
+
+#[test]
 fn setup_py_gives_its_dependencies_its_extras_and_its_scripts() {
     let script = "from setuptools import setup\nsetup(name='app', version='1', py_modules=['app'], \
                   install_requires=['six==1.15.0'], extras_require={'test': ['iniconfig']}, \

@@ -4,7 +4,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use grey_testkit::RunsGrey;
-use grey_testkit::image::{add, image, image_with};
+use grey_testkit::image::{add, image, image_with, programs};
 use serde_json::{Value, json};
 use tar::Builder;
 
@@ -263,5 +263,33 @@ fn failure_of_the_images_command_beside_inputs_names_its_directory() {
         assert!(ran.status == 1 && ran.errors.contains("`--workdir /app` starts it there"), "{ran:?}");
         let ran = machine.grey(&["run", "--image", &file, "--in", &given, "--workdir", "/app"]);
         assert_eq!(ran.text, "from the image\nan input\n", "{ran:?}");
+    });
+}
+
+#[test]
+fn new_version_of_an_image_file_sends_only_its_new_layer() {
+    as_each_user(|machine| {
+        let mut base = Builder::new(Vec::new());
+        for (path, content) in programs() {
+            add(&mut base, &path, &content);
+        }
+        add(&mut base, "large", &vec![7; 5 << 20]);
+        let base = base.into_inner().unwrap();
+        for version in ["1", "2"] {
+            let mut top = Builder::new(Vec::new());
+            add(&mut top, "version", version.as_bytes());
+            let manifest = json!([{ "Config": "config.json", "Layers": ["base.tar", "top.tar"] }]);
+            let mut archive = Builder::new(Vec::new());
+            add(&mut archive, "manifest.json", manifest.to_string().as_bytes());
+            add(&mut archive, "config.json", b"{}");
+            add(&mut archive, "base.tar", &base);
+            add(&mut archive, "top.tar", &top.into_inner().unwrap());
+            let file = machine.file("app.tar", &archive.into_inner().unwrap()).display().to_string();
+            let ran =
+                machine.grey(&["run", "--image", &file, "--", "/bin/sh", "-c", "ls /large; cat /version"]);
+            assert_eq!(ran.text, format!("/large\n{version}"), "{}", ran.errors);
+            let sends_much = ran.errors.lines().any(|line| line.contains("sent") && line.contains("MiB"));
+            assert_eq!(sends_much, version == "1", "{}", ran.errors);
+        }
     });
 }

@@ -25,7 +25,7 @@ const START_PROCESSES: [&str; 26] = [
     // The activation scripts of the user's installed conda environment.
     "crates/client/grey-environment/src/local/activation.rs",
     // Python with fixed scripts, and `ldd`, inside of a build task.
-    "crates/client/grey-environment/src/packages/prefix.rs",
+    "crates/client/grey-environment/src/packages/bytecode.rs",
     "crates/client/grey-environment/src/packages/python.rs",
     "crates/client/grey-environment/src/packages/stubs.rs",
     // Git, for the version of a project.

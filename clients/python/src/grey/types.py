@@ -328,6 +328,8 @@ class Capacity(_Capacity, total=False):
     at_most_once: bool
     # Whether the caller may change only its own jobs in this tenant.
     enforces_ownership: bool
+    # Whether the first of a task's `environment_layers` may be an index of parts.
+    environment_parts: bool
     # The partitions, sorted by name, including those that only the label `partition` of its workers names.
     partitions: list[PartitionTerms]
     # Whether tasks can have all `constraints`; always true.

@@ -19,10 +19,14 @@ use crate::settings::Settings;
 use crate::setup::{SETUP_ARGUMENT, SETUP_SETTINGS_FILE, Setup};
 use crate::source::Source;
 use crate::step::{
-    CodeStep, Content, LAYER_FILE, PREFERENCES_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Report, Step,
+    CodeStep, Content, EARLIER_PARTS_FILE, LAYER_FILE, LAYER_INDEX, NO_EARLIER_PARTS, PREFERENCES_FILE, Plan,
+    REPORT_FILE, RESOLUTION_FILE, Report, Step,
 };
 use crate::{plan, text};
 
+/// The doubt about a build that has not installed all of its packages itself.
+pub const TAKES_EARLIER_PARTS: &str =
+    "its build took packages from an earlier one, which --refresh-environment avoids";
 /// The inputs of builds that a bundle has to disclose. It also needs their output [`REPORT_FILE`].
 pub const DISCLOSED_INPUTS: [&str; 3] = [RECIPE_FILE, SETTINGS_FILE, ORDER_FILE];
 /// The most names in one sentence.
@@ -262,8 +266,9 @@ impl Auditor<'_> {
     pub fn audit(&self, layers: &[Digest]) -> Result<Audit, EnvironmentError> {
         let plan = plan(self.source, self.choices, &Settings::default())?;
         let mut audit = Audit { files: plan.files.clone(), ..Audit::default() };
-        let Some(build) =
-            layers.first().and_then(|layer| self.find(&plan.packages, LAYER_FILE, layer, &mut audit))
+        let Some(build) = layers
+            .first()
+            .and_then(|layer| self.find(&plan.packages, &[LAYER_FILE, LAYER_INDEX], layer, &mut audit))
         else {
             return Ok(audit);
         };
@@ -282,7 +287,7 @@ impl Auditor<'_> {
         }
         self.check_inputs(&plan.packages.inputs, build, &[], &mut audit)?;
         if let Some((step, digest)) = plan.metadata.clone().zip(build.inputs.get(METADATA_FILE))
-            && let Some(build) = self.find(&step.step, METADATA_FILE, digest, &mut audit)
+            && let Some(build) = self.find(&step.step, &[METADATA_FILE], digest, &mut audit)
         {
             self.check_code(&plan, step, build, &[], &mut audit)?;
         }
@@ -291,7 +296,7 @@ impl Auditor<'_> {
         match (project, layers.get(1)) {
             (Some(_), None) => audit.differences.push("it lacks the project's own packages".to_owned()),
             (Some(step), Some(layer)) => {
-                if let Some(build) = self.find(&step.step, LAYER_FILE, layer, &mut audit) {
+                if let Some(build) = self.find(&step.step, &[LAYER_FILE], layer, &mut audit) {
                     self.check_code(&plan, step, build, &layers[..1], &mut audit)?;
                 }
             }
@@ -309,10 +314,17 @@ impl Auditor<'_> {
         recipe.is_some_and(|recipe| recipe.follows_shell)
     }
 
-    /// The build of a step that has written this output.
-    fn find(&self, step: &Step, output: &str, digest: &Digest, audit: &mut Audit) -> Option<&SignedBuild> {
+    /// The build of a step that has written one of these outputs.
+    fn find(
+        &self,
+        step: &Step,
+        outputs: &[&str],
+        digest: &Digest,
+        audit: &mut Audit,
+    ) -> Option<&SignedBuild> {
         let is_it = |build: &&SignedBuild| {
-            build.arguments == step.arguments && build.outputs.get(output) == Some(digest)
+            build.arguments == step.arguments
+                && outputs.iter().any(|output| build.outputs.get(*output) == Some(digest))
         };
         // Two lock files can give the same layer.
         let equal_inputs = |build: &&SignedBuild| {
@@ -401,6 +413,12 @@ impl Auditor<'_> {
                         .push(Doubt::Build("its build took versions from the author's machine".to_owned()));
                     continue;
                 }
+                (None, Some(signed)) if path == EARLIER_PARTS_FILE => {
+                    if *signed != Digest::of(NO_EARLIER_PARTS) {
+                        audit.doubts.push(Doubt::Build(TAKES_EARLIER_PARTS.to_owned()));
+                    }
+                    continue;
+                }
                 // It chooses only among the versions that the reader's files allow, and the report has each without a hash.
                 (None, _) if path == PREFERENCES_FILE && expected.contains_key(RECIPE_FILE) => continue,
                 (None, _) => format!("{shown} is missing, which its build got"),
@@ -467,12 +485,13 @@ pub fn audit_setup(
 
 impl Content {
     /// `None` for the output of another step.
-    fn digest(&self) -> Result<Option<Digest>, EnvironmentError> {
+    pub(crate) fn digest(&self) -> Result<Option<Digest>, EnvironmentError> {
         Ok(match self {
             Content::Bytes(bytes) => Some(Digest::of(bytes)),
             Content::File(path) => {
                 Some(grey_inputs::digest_of_file(path).map_err(EnvironmentError::io(path))?)
             }
+            Content::Stored(digest, _) => Some(*digest),
             Content::Output(_) => None,
         })
     }

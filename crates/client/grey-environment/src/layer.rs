@@ -133,6 +133,13 @@ impl<W: Write> Packer<W> {
         finished.map_err(EnvironmentError::io(Path::new(MANIFEST)))
     }
 
+    /// Ends an archive that has no manifest. Also returns its text files and its binary files that have the prefix.
+    pub fn finish_part(self) -> io::Result<(W, Vec<String>, Vec<String>)> {
+        let mut writer = self.archive.into_inner()?;
+        writer.flush()?;
+        Ok((writer, self.text_files, self.binary_files))
+    }
+
     fn append(&mut self, name: &str, content: impl Read, size: u64, executable: bool) -> io::Result<()> {
         // Strings in bytecode have a length, so padding would damage them.
         let prefix = (!name.ends_with(".pyc")).then_some(self.prefix.as_bytes());

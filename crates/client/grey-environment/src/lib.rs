@@ -27,7 +27,7 @@ mod text;
 #[cfg(feature = "hosting")]
 mod tools;
 
-pub use audit::{Audit, Auditor, DISCLOSED_INPUTS, Doubt, SignedBuild, audit_setup};
+pub use audit::{Audit, Auditor, DISCLOSED_INPUTS, Doubt, SignedBuild, TAKES_EARLIER_PARTS, audit_setup};
 pub use choices::{Choices, EarlierPython};
 pub use error::EnvironmentError;
 pub use launchers::{Launchers, link_in_place};
@@ -37,8 +37,8 @@ pub use settings::Settings;
 pub use setup::{Setup, is_installed_by_setup};
 pub use source::{Additions, Search, Source, Survey};
 pub use step::{
-    BUILD_ARGUMENT, CodeStep, Content, GpuDetection, LAYER_FILE, LOCK_FILE, Lock, PREFERENCES_FILE, Plan,
-    REPORT_FILE, RESOLUTION_FILE, Report, Secret, Step,
+    BUILD_ARGUMENT, CodeStep, Content, GpuDetection, LAYER_FILE, LAYER_INDEX, LOCK_FILE, Lock, PARTS_FILE,
+    PREFERENCES_FILE, Plan, REPORT_FILE, RESOLUTION_FILE, Report, Secret, Step,
 };
 
 /// Carries out a step, if this is the command line of a build task.

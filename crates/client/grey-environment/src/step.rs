@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-pub use grey_image_manifest::layer::LAYER_FILE;
+pub use grey_image_manifest::layer::{LAYER_FILE, LAYER_INDEX};
+use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
 use crate::recipe::Kind;
@@ -21,6 +22,15 @@ pub const RESOLUTION_FILE: &str = "resolution.json";
 pub const PREFERENCES_FILE: &str = "preferences.json";
 /// The output with the [`Lock`] of a source that has none.
 pub const LOCK_FILE: &str = "lock.json";
+
+/// The output that describes the parts of a layer, for a later build.
+pub const PARTS_FILE: &str = "parts.json";
+/// The input with the [`PARTS_FILE`] of an earlier build. With it, a build writes its layer in parts.
+pub(crate) const EARLIER_PARTS_FILE: &str = "earlier-parts.json";
+/// Its content for a build that takes nothing from another.
+pub(crate) const NO_EARLIER_PARTS: &[u8] = b"{}";
+/// The directory of outputs with the parts that the earlier build lacks.
+pub(crate) const PARTS_DIRECTORY: &str = "parts";
 
 /// A lock file with the packages of a build.
 #[derive(Debug, Serialize, Deserialize)]
@@ -52,6 +62,19 @@ pub struct Step {
 }
 
 impl Step {
+    /// The same step for packages, with a layer in parts. It takes those that have not changed from the build whose
+    /// [`PARTS_FILE`] is `earlier`.
+    pub fn in_parts(&self, earlier: Option<Content>) -> Step {
+        let mut step = self.clone();
+        let earlier = earlier.unwrap_or_else(|| Content::Bytes(NO_EARLIER_PARTS.to_vec()));
+        step.inputs.insert(EARLIER_PARTS_FILE.to_owned(), earlier);
+        // A worker of 0.5.0 ignores that input, and writes a whole layer.
+        step.outputs.retain(|output| output != LAYER_FILE);
+        step.optional_outputs.extend([LAYER_FILE, LAYER_INDEX, PARTS_FILE].map(str::to_owned));
+        step.optional_outputs.push(format!("{PARTS_DIRECTORY}/*"));
+        step
+    }
+
     /// The files of this machine among its inputs.
     pub fn files(&self) -> Vec<PathBuf> {
         let file =
@@ -77,6 +100,8 @@ pub enum Content {
     File(PathBuf),
     /// The output of this name from the latest earlier step that has one.
     Output(String),
+    /// A blob that the cluster has, and its size in bytes.
+    Stored(Digest, u64),
 }
 
 impl Content {
@@ -84,7 +109,7 @@ impl Content {
     pub(crate) fn text(&self) -> Option<String> {
         match self {
             Content::Bytes(bytes) => String::from_utf8(bytes.clone()).ok(),
-            Content::File(_) | Content::Output(_) => None,
+            Content::File(_) | Content::Output(_) | Content::Stored(..) => None,
         }
     }
 }
@@ -99,7 +124,8 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The steps that make an environment. Its layers are their outputs named [`LAYER_FILE`], in this order.
+/// The steps that make an environment. Its layers are their outputs named [`LAYER_FILE`] or [`LAYER_INDEX`], in
+/// this order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     pub(crate) kind: Kind,
@@ -159,4 +185,7 @@ pub struct Report {
     pub built: Option<Vec<String>>,
     /// The versions of the Python packages.
     pub installed: BTreeMap<String, String>,
+    /// The size of the parts of its layer, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parts_bytes: Option<u64>,
 }

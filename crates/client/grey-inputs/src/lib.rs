@@ -8,6 +8,7 @@ mod content;
 mod digest_cache;
 mod directories;
 mod error;
+mod image_files;
 mod images;
 pub mod line_endings;
 mod local;

@@ -9,6 +9,11 @@ use serde::{Deserialize, Serialize};
 
 /// The output of a build that is a layer.
 pub const LAYER_FILE: &str = "layer.tar";
+/// The output of a build that is a layer in parts: an index of archives that do not overlap. It has the form of the index
+/// of a directory, with only files.
+pub const LAYER_INDEX: &str = "layer.index";
+/// The size of the largest such index, which has about 9,000 parts.
+pub const MAX_LAYER_INDEX_BYTES: u64 = 1 << 20;
 /// The name of the manifest in the root of a layer. It may have any position in the archive.
 pub const MANIFEST: &str = "grey-layer.json";
 /// The directory in the root of a layer whose files each attempt gets like inputs. They replace files of the project.

@@ -1,6 +1,6 @@
 //! Unpacked trees of a worker, by the digests of their archives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -17,6 +17,7 @@ use crate::archive::{Layers, unpack_archive};
 use crate::environment::{LayerPlace, LayerSettings, change_modes, install};
 use crate::error::TreeError;
 use crate::image::ImageSettings;
+use crate::parts::{self, Parts, UnpackedParts};
 use crate::stamp::stamp_of_tree;
 
 /// The files of a tree, and the facts about it. A tree without its facts is incomplete.
@@ -26,6 +27,10 @@ const FACTS: &str = "tree.json";
 const UNFINISHED: &str = ".unfinished-";
 /// The most refusals that are remembered.
 const MAX_REFUSED: usize = 256;
+/// The times that one layer takes over the files of another. Two layers that are used in turn then both stay.
+const MAX_TAKEOVERS: u8 = 2;
+/// The most layers whose takeovers are remembered.
+const MAX_TAKERS: usize = 4_096;
 
 /// The facts about a tree beside its files. Fields are only added.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,6 +40,7 @@ struct Facts {
     layer: Option<Arc<LayerSettings>>,
     /// The [`stamp_of_tree`] of its files. Unknown if an earlier release has unpacked it.
     stamp: Option<[u8; 32]>,
+    parts: Option<Arc<UnpackedParts>>,
 }
 
 /// A tree in use. It stays until this value is dropped.
@@ -50,6 +56,7 @@ pub struct Tree {
     pub image: Option<ImageSettings>,
     /// The settings of the layer of an environment, if it is one.
     pub layer: Option<Arc<LayerSettings>>,
+    parts: Option<Arc<UnpackedParts>>,
     state: Arc<Mutex<State>>,
 }
 
@@ -66,6 +73,8 @@ struct State {
     trees: BTreeMap<Digest, Kept>,
     /// Reasons of refusals, so that the tasks of an array do not each unpack their archive in vain.
     refused: BTreeMap<Digest, String>,
+    /// How often each layer has taken over the files of another.
+    takeovers: BTreeMap<Digest, u8>,
     /// Room for trees that are being unpacked.
     unfinished_bytes: u64,
     uses: u64,
@@ -102,6 +111,11 @@ impl Tree {
     /// Whether tasks can write to it.
     pub fn is_exposed(&self) -> bool {
         self.layer.as_ref().is_some_and(|layer| layer.stamp.is_some())
+    }
+
+    /// The parts of another layer that need no unpacking if it takes over this one's files.
+    pub fn parts_for(&self, other: &Parts) -> BTreeSet<Digest> {
+        self.parts.as_ref().map(|parts| parts.usable_digests(other)).unwrap_or_default()
     }
 
     /// Whether it still has the files that were unpacked. This looks at the stamp of each.
@@ -144,6 +158,43 @@ fn find(directory: &Path) -> io::Result<Vec<(SystemTime, Digest, Facts)>> {
     }
     found.sort_by_key(|(used, digest, _)| (*used, *digest));
     Ok(found)
+}
+
+/// Reserves room for further bytes of a tree.
+type Reserve<'a> = &'a mut dyn FnMut(u64) -> Result<(), TreeError>;
+
+fn create_root(directory: &Path) -> Result<PathBuf, TreeError> {
+    let root = directory.join(ROOT);
+    let failed = || TreeError::io("create", root.display());
+    DirBuilder::new().recursive(true).mode(0o755).create(&root).map_err(failed())?;
+    std::fs::set_permissions(&root, Permissions::from_mode(0o755)).map_err(failed())?;
+    Ok(root)
+}
+
+/// Makes the unpacked files in `directory` work at their `place`, and writes the facts about them.
+fn finish(
+    directory: &Path,
+    mut facts: Facts,
+    place: Option<&LayerPlace>,
+    reserve: Reserve<'_>,
+) -> Result<Facts, TreeError> {
+    let root = directory.join(ROOT);
+    let mut grow = |more_bytes| reserve(more_bytes).map(|()| facts.size_bytes += more_bytes);
+    facts.layer = place.map(|place| install(&root, place, &mut grow).map(Arc::new)).transpose()?;
+    facts.stamp = Some(stamp_of_tree(&root).map_err(TreeError::io("read", root.display()))?.0);
+    let written = || -> io::Result<()> {
+        if facts.layer.is_some() {
+            // `find` removes it after a power cut.
+            return std::fs::write(directory.join(FACTS), serde_json::to_vec(&facts)?);
+        }
+        // After a power cut, a tree with its facts must be complete.
+        rustix::fs::syncfs(File::open(&root)?)?;
+        let file = File::create_new(directory.join(FACTS))?;
+        serde_json::to_writer(&file, &facts)?;
+        file.sync_all()
+    };
+    written().map_err(TreeError::io("write", directory.display()))?;
+    Ok(facts)
 }
 
 impl TreeCache {
@@ -208,7 +259,7 @@ impl TreeCache {
         // The next process evicts trees in the order of these times.
         let touched = File::options().append(true).open(directory.join(FACTS));
         drop(touched.and_then(|facts| facts.set_modified(SystemTime::now())));
-        let Facts { size_bytes, image, layer, stamp } = kept.facts.clone();
+        let Facts { size_bytes, image, layer, stamp, parts } = kept.facts.clone();
         Some(Tree {
             digest: *digest,
             size_bytes,
@@ -216,6 +267,7 @@ impl TreeCache {
             root: directory.join(ROOT),
             image,
             layer,
+            parts,
             state: self.state.clone(),
         })
     }
@@ -237,20 +289,118 @@ impl TreeCache {
     pub fn unpack_as(
         &self,
         digest: &Digest,
-        archive: (&Path, &Layers),
+        (archive, layers): (&Path, &Layers),
         place: Option<&LayerPlace>,
         others: &[Tree],
     ) -> Result<Tree, TreeError> {
-        if let Some(tree) = self.get(digest) {
+        if let Some(tree) = self.known(digest)? {
             return Ok(tree);
         }
-        if let Some(reason) = locked(&self.state).refused.get(digest) {
-            return Err(TreeError::Refused(reason.clone()));
+        self.add(digest, self.unfinished(), others, |directory, reserve| {
+            let root = create_root(directory)?;
+            let (size_bytes, image) = unpack_archive(archive, layers, directory, &root, reserve)?;
+            let facts = Facts { size_bytes, image, layer: None, stamp: None, parts: None };
+            finish(directory, facts, place, reserve)
+        })
+    }
+
+    /// The unused layer that has most of these parts. The layer `digest` can take over its files.
+    pub fn predecessor(&self, digest: &Digest, parts: &Parts) -> Option<Tree> {
+        let state = locked(&self.state);
+        let has_taken_enough = state.takeovers.get(digest).is_some_and(|times| *times >= MAX_TAKEOVERS);
+        if has_taken_enough || state.refused.contains_key(digest) {
+            return None;
+        }
+        let unused = state.trees.iter().filter(|(_, kept)| kept.users == 0);
+        let similar = unused.filter_map(|(digest, kept)| {
+            let shared_bytes = kept.facts.parts.as_ref()?.shared_bytes(parts)?;
+            Some((shared_bytes, *digest))
+        });
+        let (_, best) = similar.max()?;
+        drop(state);
+        self.get(&best)
+    }
+
+    /// Like [`TreeCache::unpack_as`], for a layer in parts. `files` has those that its `predecessor` lacks. Returns `None`
+    /// if that one is in use by now, or has changed.
+    ///
+    /// # Errors
+    /// Also [`TreeError::Refused`] if parts overlap.
+    pub fn unpack_parts(
+        &self,
+        digest: &Digest,
+        (parts, files): (&Parts, &Layers),
+        predecessor: Option<Tree>,
+        others: &[Tree],
+    ) -> Result<Option<Tree>, TreeError> {
+        if let Some(tree) = self.known(digest)? {
+            return Ok(Some(tree));
         }
         let unfinished = self.unfinished();
+        let earlier = predecessor.as_ref().and_then(|tree| tree.parts.clone());
+        let is_sealed = predecessor.as_ref().is_some_and(Tree::is_exposed);
+        if let Some(tree) = predecessor
+            && !self.take_over(tree, digest, &unfinished)?
+        {
+            return Ok(None);
+        }
+        let added = self.add(digest, unfinished, others, |directory, reserve| {
+            let root = create_root(directory)?;
+            if is_sealed {
+                change_modes(&root, |mode| mode | 0o200).map_err(TreeError::io("open", root.display()))?;
+            }
+            let (size_bytes, unpacked) =
+                parts::unpack((directory, &root), (parts, files), earlier.as_deref(), reserve)?;
+            let facts =
+                Facts { size_bytes, image: None, layer: None, stamp: None, parts: Some(Arc::new(unpacked)) };
+            finish(directory, facts, Some(&parts.place), reserve)
+        });
+        added.map(Some)
+    }
+
+    /// Takes a tree out of the cache, and moves it to `unfinished`. Returns false if it is in use, or has changed.
+    fn take_over(&self, tree: Tree, taker: &Digest, unfinished: &Path) -> Result<bool, TreeError> {
+        let digest = tree.digest;
+        let use_of = |state: &State| state.trees.get(&digest).map(|kept| (kept.users, kept.used));
+        let before = use_of(&locked(&self.state));
+        let is_intact = tree.is_intact();
+        drop(tree);
+        let mut state = locked(&self.state);
+        // A task that has used it during the check may have changed it.
+        let is_unused = matches!(before, Some((1, used)) if use_of(&state) == Some((0, used)));
+        if !is_intact || !is_unused {
+            return Ok(false);
+        }
+        let place = self.directory.join(digest.to_string());
+        std::fs::rename(&place, unfinished).map_err(TreeError::io("move", place.display()))?;
+        state.trees.remove(&digest);
+        if state.takeovers.len() >= MAX_TAKERS {
+            state.takeovers.clear();
+        }
+        *state.takeovers.entry(*taker).or_default() += 1;
+        Ok(true)
+    }
+
+    /// A tree that was unpacked before, or the reason for which it was refused.
+    fn known(&self, digest: &Digest) -> Result<Option<Tree>, TreeError> {
+        let tree = self.get(digest);
+        match locked(&self.state).refused.get(digest) {
+            Some(reason) if tree.is_none() => Err(TreeError::Refused(reason.clone())),
+            _ => Ok(tree),
+        }
+    }
+
+    /// Adds the tree that `write` makes in the directory `unfinished`.
+    fn add(
+        &self,
+        digest: &Digest,
+        unfinished: PathBuf,
+        others: &[Tree],
+        write: impl FnOnce(&Path, Reserve<'_>) -> Result<Facts, TreeError>,
+    ) -> Result<Tree, TreeError> {
         let (mut reserved_bytes, mut may_fit_alone) = (0_u64, false);
         let others_bytes = others.iter().fold(0, |sum: u64, tree| sum.saturating_add(tree.size_bytes));
-        let unpacked = self.write(&unfinished, archive, place, &mut |more| {
+        let unpacked = write(&unfinished, &mut |more| {
             self.check_size(reserved_bytes.saturating_add(more), others_bytes)
                 .inspect_err(|_| may_fit_alone = others_bytes > 0)?;
             self.reserve(more)?;
@@ -289,41 +439,6 @@ impl TreeCache {
         let mut state = locked(&self.state);
         state.next += 1;
         self.directory.join(format!("{UNFINISHED}{}", state.next))
-    }
-
-    fn write(
-        &self,
-        directory: &Path,
-        (archive, layers): (&Path, &Layers),
-        place: Option<&LayerPlace>,
-        reserve: &mut dyn FnMut(u64) -> Result<(), TreeError>,
-    ) -> Result<Facts, TreeError> {
-        let root = directory.join(ROOT);
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o755)
-            .create(&root)
-            .map_err(TreeError::io("create", root.display()))?;
-        std::fs::set_permissions(&root, Permissions::from_mode(0o755))
-            .map_err(TreeError::io("create", root.display()))?;
-        let (mut size_bytes, image) = unpack_archive(archive, layers, directory, &root, reserve)?;
-        let mut grow = |more_bytes| reserve(more_bytes).map(|()| size_bytes += more_bytes);
-        let layer = place.map(|place| install(&root, place, &mut grow).map(Arc::new)).transpose()?;
-        let stamp = stamp_of_tree(&root).map_err(TreeError::io("read", root.display()))?;
-        let facts = Facts { size_bytes, image, layer, stamp: Some(stamp.0) };
-        let written = || -> io::Result<()> {
-            if facts.layer.is_some() {
-                // `find` removes it after a power cut.
-                return std::fs::write(directory.join(FACTS), serde_json::to_vec(&facts)?);
-            }
-            // After a power cut, a tree with its facts must be complete.
-            rustix::fs::syncfs(File::open(&root)?)?;
-            let file = File::create_new(directory.join(FACTS))?;
-            serde_json::to_writer(&file, &facts)?;
-            file.sync_all()
-        };
-        written().map_err(TreeError::io("write", directory.display()))?;
-        Ok(facts)
     }
 
     fn check_size(&self, own_bytes: u64, others_bytes: u64) -> Result<(), TreeError> {

@@ -108,6 +108,12 @@ fn manifest(root: &File) -> Result<LayerManifest, TreeError> {
     }
 }
 
+/// The files of the layer in `root` that [`install`] changes.
+pub(crate) fn files_with_prefix(root: &Path) -> Result<BTreeSet<PathBuf>, TreeError> {
+    let manifest = manifest(&File::open(root).map_err(TreeError::io("open", root.display()))?)?;
+    manifest.text_files.iter().chain(&manifest.binary_files).map(|name| plain_path(name.as_bytes())).collect()
+}
+
 fn prefixes<'a>(manifest: &'a LayerManifest, place: &'a LayerPlace) -> Result<Prefixes<'a>, TreeError> {
     let own = Some(&manifest.prefix).filter(|prefix| !prefix.is_empty());
     let mut pairs = Vec::new();

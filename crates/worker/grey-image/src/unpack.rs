@@ -15,6 +15,7 @@ use tar::{Archive, Entry, EntryType};
 use crate::allowance::Allowance;
 use crate::archive::{MAX_DEPTH, Metered, plain_path};
 use crate::error::TreeError;
+use crate::journal::{Journal, Kind};
 use crate::pax::PaxRecords;
 use crate::written::Written;
 
@@ -38,6 +39,8 @@ pub(crate) struct Target {
     path: PathBuf,
     /// The directory of the last entry.
     parent: Option<(PathBuf, OwnedFd)>,
+    /// Set while it receives the parts of a layer.
+    pub(crate) journal: Option<Journal>,
 }
 
 /// Errors of an entry's name or target come on every worker, so they are the archive's fault. Others may pass.
@@ -111,7 +114,7 @@ impl Target {
         let root =
             rustix::fs::open(path, flags, Mode::empty()).map_err(TreeError::io("open", path.display()))?;
         let path = path_of(&root).map_err(TreeError::io("open", path.display()))?;
-        Ok(Target { root, path, parent: None })
+        Ok(Target { root, path, parent: None, journal: None })
     }
 
     /// Adds the entries of an archive. Those of a layer may remove entries of the layers below.
@@ -193,6 +196,9 @@ impl Target {
                  `--format=gnu`",
                 name.display()
             )));
+        }
+        if let Some(journal) = &mut self.journal {
+            journal.add(&path, kind_in_journal(kind, entry, &path)?)?;
         }
         let target =
             records.link_target.or_else(|| Some(entry.link_name_bytes()?.into_owned())).unwrap_or_default();
@@ -340,6 +346,22 @@ impl Target {
     }
 }
 
+fn kind_in_journal<R: Read>(kind: EntryType, entry: &Entry<'_, R>, path: &Path) -> Result<Kind, TreeError> {
+    match kind {
+        EntryType::Directory => Ok(Kind::Directory),
+        // It would make one part depend on another.
+        EntryType::Link => {
+            Err(TreeError::Refused(format!("`{}` is a hard link, which a part may not have", path.display())))
+        }
+        EntryType::Regular if entry.size() == 0 && !is_executable(entry) => Ok(Kind::EmptyFile),
+        _ => Ok(Kind::Own),
+    }
+}
+
+fn is_executable<R: Read>(entry: &Entry<'_, R>) -> bool {
+    entry.header().mode().is_ok_and(|mode| mode & 0o111 != 0)
+}
+
 fn is_directory(parent: &OwnedFd, name: &OsStr) -> io::Result<bool> {
     let facts = rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
     Ok(FileType::from_raw_mode(facts.st_mode) == FileType::Directory)
@@ -373,8 +395,7 @@ fn add_file<R: Read>(
     if copied != entry.size() {
         return Err(TreeError::Refused(format!("the archive ends inside of its file `{}`", path.display())));
     }
-    let is_executable = entry.header().mode().is_ok_and(|mode| mode & 0o111 != 0);
-    let mode = if is_executable { EXECUTABLE_MODE } else { FILE_MODE };
+    let mode = if is_executable(entry) { EXECUTABLE_MODE } else { FILE_MODE };
     rustix::fs::fchmod(&file, mode).map_err(failed(path))?;
     // Python ignores its compiled files if the time of their source has changed.
     let time = pax_time_s.or_else(|| entry.header().mtime().ok());

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use grey_image::{ImageSettings, TreeCache, TreeError, unpack_archive};
+use grey_image::{ImageSettings, LayerPlace, Parts, Tree, TreeCache, TreeError, unpack_archive};
 use grey_proof::Digest;
 use serde_json::json;
 use tar::{Builder, EntryType, Header};
@@ -574,4 +574,82 @@ fn manifest_cannot_name_a_large_configuration_again_and_again() {
     let refusal =
         Unpacked::of(&tar(&[("manifest.json", Regular, &manifest), ("c", Regular, &config)])).refusal();
     assert!(refusal.contains("more than 8 MiB"), "{refusal}");
+}
+
+/// A cache, and the files of parts.
+struct InParts {
+    directory: tempfile::TempDir,
+    cache: TreeCache,
+}
+
+impl InParts {
+    fn new() -> InParts {
+        let directory = tempfile::tempdir().unwrap();
+        let cache = TreeCache::open(&directory.path().join("trees"), u64::MAX).unwrap();
+        InParts { directory, cache }
+    }
+
+    /// Returns the tree, and the number of parts that it has needed.
+    fn unpack(&self, archives: &[&Vec<u8>]) -> Result<(Tree, usize), TreeError> {
+        let key = Digest::of(&Vec::from_iter(archives.iter().flat_map(|archive| archive.iter().copied())));
+        let path = self.cache.root_of(&key);
+        let place = LayerPlace { archive: key, base: path.clone(), path, is_exposed: true };
+        let digests = archives.iter().map(|archive| Digest::of(archive)).collect();
+        let parts = Parts { family: Digest::ZERO, digests, place };
+        let predecessor = self.cache.predecessor(&key, &parts);
+        let present = predecessor.as_ref().map(|tree| tree.parts_for(&parts)).unwrap_or_default();
+        let mut files = Layers::new();
+        for archive in archives.iter().filter(|archive| !present.contains(&Digest::of(archive))) {
+            let file = self.directory.path().join(Digest::of(archive).to_string());
+            std::fs::write(&file, archive).unwrap();
+            files.insert(Digest::of(archive), file);
+        }
+        let tree = self.cache.unpack_parts(&key, (&parts, &files), predecessor, &[])?;
+        Ok((tree.unwrap(), files.len()))
+    }
+}
+
+fn manifest_and_script() -> Vec<u8> {
+    let manifest = r#"{ "prefix": "/built", "text_files": ["bin/tool"] }"#;
+    tar(&[("grey-layer.json", EntryType::Regular, manifest), ("bin/tool", EntryType::Regular, "/built")])
+}
+
+#[test]
+fn layer_in_parts_takes_over_the_files_of_an_unused_one() {
+    let file = |path, text| tar(&[("space/empty", EntryType::Regular, ""), (path, EntryType::Regular, text)]);
+    let large_text = "x".repeat(1 << 20);
+    let (large, old, new) = (file("large", &large_text), file("old/a", "1"), file("new/a", "2"));
+    let script = manifest_and_script();
+    let layers = InParts::new();
+    let (first, _) = layers.unpack(&[&large, &old, &script]).unwrap();
+    let inode = first.root.join("large").metadata().unwrap().ino();
+    drop(first);
+
+    let (second, needed) = layers.unpack(&[&large, &new, &script]).unwrap();
+    assert_eq!((needed, layers.cache.size().0), (2, 1));
+    assert_eq!(second.root.join("large").metadata().unwrap().ino(), inode);
+    assert_eq!(std::fs::read_to_string(second.root.join("bin/tool")).unwrap(), second.root.to_str().unwrap());
+    assert!(
+        second.is_intact() && second.root.join("space/empty").exists() && !second.root.join("old").exists()
+    );
+
+    // A tree that is in use stays.
+    assert_eq!(layers.unpack(&[&large, &old, &script]).unwrap().1, 3);
+    assert!(second.is_intact());
+}
+
+#[test]
+fn parts_that_depend_on_their_order_are_refused() {
+    use EntryType::{Link, Regular, Symlink};
+    let cases = [
+        (tar(&[("a", Regular, "1")]), tar(&[("a", Regular, "2")])),
+        (tar(&[("a", Regular, "")]), tar(&[("a", Regular, "2")])),
+        (tar(&[("a", Regular, "1")]), tar(&[("a/b", Regular, "2")])),
+        (tar(&[("a", Symlink, "bin")]), tar(&[("a/b", Regular, "2")])),
+        (tar(&[("a", Regular, "1")]), tar(&[("b", Link, "a")])),
+    ];
+    for (number, (one, other)) in cases.iter().enumerate() {
+        let unpacked = InParts::new().unpack(&[one, other, &manifest_and_script()]).map(drop);
+        assert!(matches!(unpacked, Err(TreeError::Refused(_))), "{number}: {unpacked:?}");
+    }
 }

@@ -8,7 +8,7 @@ use grey_api::{
     BlobRequest, Client, DirectoryRequest, ErrorCode, FileStatus, InputRequest, JobRequest,
     StoredEnvironment, TaskRequest, TaskResult, calls,
 };
-use grey_environment::{Content, LAYER_FILE, RESOLUTION_FILE, Step, no_credentials};
+use grey_environment::{Content, LAYER_FILE, LAYER_INDEX, RESOLUTION_FILE, Step, no_credentials};
 use grey_inputs::{Inputs, ProjectPart};
 use grey_proof::Digest;
 
@@ -50,6 +50,8 @@ pub(super) struct Site<'a> {
     pub(super) client: &'a Client,
     pub(super) tenant: &'a str,
     pub(super) allows_host_network: bool,
+    /// Whether the cluster takes a layer in parts.
+    pub(super) takes_parts: bool,
     pub(super) mode: Mode,
     pub(super) reporter: &'a dyn Reporter,
 }
@@ -108,23 +110,27 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Like [`Builder::run`], with the versions of an earlier resolution.
-    pub(super) async fn run_resolved(
+    /// The result of a step that the cache has. `resolution` has the versions that it must have chosen.
+    pub(super) async fn find(
         &mut self,
         step: &Step,
-        resolution: Vec<u8>,
-    ) -> Result<TaskResult, Error> {
-        let (mut inputs, digest) =
-            (Reading::default().inputs(None, self.site.reporter), Digest::of(&resolution).to_string());
+        resolution: Option<&[u8]>,
+    ) -> Result<Option<TaskResult>, Error> {
+        let mut inputs = Reading::default().inputs(None, self.site.reporter);
+        let digest = resolution.map(|resolution| Digest::of(resolution).to_string());
         let has_them = |result: &TaskResult| {
-            output_of(result, RESOLUTION_FILE).is_some_and(|file| file.digest == digest)
+            let chosen = output_of(result, RESOLUTION_FILE).map(|file| &file.digest);
+            digest.is_none() || chosen == digest.as_ref()
         };
-        if let Some(build) = self.latest_build(&self.task(step, &mut inputs)?, &has_them).await? {
-            return self.renewed(build, &inputs).await;
+        let mut build = self.latest_build(&self.task(step, &mut inputs)?, &has_them).await?;
+        if build.is_none() && resolution.is_some() {
+            let task = self.task(&with_resolution(step, resolution), &mut inputs)?;
+            build = self.latest_build(&task, &|_| true).await?;
         }
-        let mut step = step.clone();
-        step.inputs.insert(RESOLUTION_FILE.to_owned(), Content::Bytes(resolution));
-        self.run(&step).await
+        match build {
+            Some(build) => self.renewed(build, &inputs).await.map(Some),
+            None => Ok(None),
+        }
     }
 
     /// Identifies files by their paths and content, together with the user's variables for builds.
@@ -141,7 +147,7 @@ impl<'a> Builder<'a> {
             |file: &FileStatus| BlobRequest { digest: file.digest.clone(), size_bytes: file.size_bytes };
         self.outputs.extend(result.files.iter().map(|file| (file.path.clone(), blob(file))));
         self.accepted.push(result.task.clone());
-        self.layers.extend(output_of(result, LAYER_FILE).map(blob));
+        self.layers.extend(output_of(result, LAYER_FILE).or(output_of(result, LAYER_INDEX)).map(blob));
         if self.placement.architecture.is_none() {
             self.placement.architecture.clone_from(&result.architecture);
         }
@@ -192,6 +198,9 @@ impl<'a> Builder<'a> {
             let BlobRequest { digest, size_bytes } = match content {
                 Content::File(file) => return Ok(inputs.add_item(file, path)?),
                 Content::Bytes(bytes) => inputs.add_bytes(bytes.clone()),
+                Content::Stored(digest, size_bytes) => {
+                    BlobRequest { digest: digest.to_string(), size_bytes: *size_bytes }
+                }
                 Content::Output(name) => {
                     let missing =
                         || Error::failed(format!("no step of the environment has written `{name}`"));
@@ -348,6 +357,15 @@ impl<'a> Builder<'a> {
         }
         Ok(result)
     }
+}
+
+/// The same step with the versions of an earlier resolution, if there is one.
+pub(super) fn with_resolution(step: &Step, resolution: Option<&[u8]>) -> Step {
+    let mut step = step.clone();
+    if let Some(resolution) = resolution {
+        step.inputs.insert(RESOLUTION_FILE.to_owned(), Content::Bytes(resolution.to_vec()));
+    }
+    step
 }
 
 /// A worker shows a task at the path of projects only if it has one.

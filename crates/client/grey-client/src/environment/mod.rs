@@ -7,6 +7,7 @@ mod defaults;
 mod layers;
 mod local;
 mod lock;
+mod parts;
 mod placement;
 mod progress;
 mod questions;

@@ -8,13 +8,14 @@ use grey_environment::installed::{Installed, Versions};
 use grey_environment::project::{NEEDS, ProjectBuild};
 use grey_environment::{
     Choices, Content, Doubt, EarlierPython, GpuDetection, Kind, LOCK_FILE, PREFERENCES_FILE, Plan,
-    REPORT_FILE, RESOLUTION_FILE, Report, Settings, Source,
+    REPORT_FILE, RESOLUTION_FILE, Report, Settings, Source, TAKES_EARLIER_PARTS,
 };
 use grey_files::Walk;
 use grey_taskfile::WantedEnvironment;
 use serde::Serialize;
 
 use super::builder::{Builder, Mode, Site, output_of};
+use super::parts::PackageBuild;
 use super::source::{choices, is_sent, walk_of, wrong};
 use super::versions::{Preferences, Record, have_changed};
 use crate::error::Error;
@@ -35,6 +36,9 @@ pub struct Built {
     /// Whether its first layer has packages of Python or conda.
     #[serde(skip)]
     pub has_packages: bool,
+    /// The size of the parts of its first layer, if that is an index.
+    #[serde(skip)]
+    pub parts_bytes: Option<u64>,
     #[serde(skip)]
     pub(super) locking: Locking,
     #[serde(skip)]
@@ -79,6 +83,14 @@ pub(super) struct Recipe<'a> {
     project: Option<ProjectBuild>,
     /// The versions in the user's environment, if the source leaves any open.
     installed: Option<Versions>,
+    is_for_command: bool,
+}
+
+/// The result of the step that installs the packages.
+struct Packages {
+    report: Report,
+    locking: Locking,
+    takes_earlier_parts: bool,
 }
 
 impl<'a> Recipe<'a> {
@@ -108,7 +120,7 @@ impl<'a> Recipe<'a> {
         let with_code = |step| ProjectBuild::plan(source, step, walk, notes.as_deref()).map_err(wrong);
         let metadata = plan.metadata.clone().map(with_code).transpose()?;
         let project = plan.project.clone().filter(|_| is_sent).map(with_code).transpose()?;
-        Ok(Recipe { source, plan, metadata, project, installed })
+        Ok(Recipe { source, plan, metadata, project, installed, is_for_command: wanted.is_command })
     }
 
     /// Builds have no GPU, so a tool that looks for one would choose packages for CPUs.
@@ -141,7 +153,7 @@ impl<'a> Recipe<'a> {
         if let Some(metadata) = self.metadata.take() {
             files.extend(self.build_project(metadata, builder).await?);
         }
-        let (report, locking) = self.build_packages(builder).await?;
+        let Packages { report, locking, takes_earlier_parts } = self.build_packages(builder).await?;
         let project = self.project.take();
         let root = project.as_ref().map(|_| self.source.root.clone());
         if let Some(project) = project {
@@ -154,14 +166,16 @@ impl<'a> Recipe<'a> {
                 .then(|| "its build has credentials or a proxy".to_owned()),
         );
         gaps.extend((!builder.placement.env.is_empty()).then(|| "its build has --build-env".to_owned()));
+        gaps.extend(takes_earlier_parts.then(|| TAKES_EARLIER_PARTS.to_owned()));
         if builder.builds > 0 {
+            let sizes = builder.layers.iter().map(|layer| layer.size_bytes).chain(report.parts_bytes);
             let python = report.python.as_ref().map(|version| format!("Python {}, ", harmless(version)));
             reporter.note(&format!(
                 "built the environment in {}: {}{} package(s), {}",
                 shown_time(u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX)),
                 python.unwrap_or_default(),
                 report.packages,
-                shown_size(builder.layers.iter().map(|layer| layer.size_bytes).fold(0, u64::saturating_add))
+                shown_size(sizes.fold(0, u64::saturating_add))
             ));
         }
         Ok(Built {
@@ -169,13 +183,14 @@ impl<'a> Recipe<'a> {
             python: report.python,
             source: self.source.file.clone(),
             has_packages: true,
+            parts_bytes: report.parts_bytes,
             locking,
             evidence: Evidence { builds: Vec::new(), files, gaps },
             ..Built::default()
         })
     }
 
-    async fn build_packages(&self, builder: &mut Builder<'_>) -> Result<(Report, Locking), Error> {
+    async fn build_packages(&self, builder: &mut Builder<'_>) -> Result<Packages, Error> {
         let Site { mode, reporter, .. } = builder.site;
         let earlier_builds = builder.builds;
         let mut step = self.plan.packages.clone();
@@ -188,12 +203,17 @@ impl<'a> Recipe<'a> {
             requirements.insert(PREFERENCES_FILE.to_owned(), input);
         }
         let step = &step;
-        let record = Record::of_resolution(&self.source.root, builder.digest_of(&requirements)?);
+        let requirements = builder.digest_of(&requirements)?;
+        let record = Record::of_resolution(&self.source.root, requirements);
         let kept = record.read().filter(|_| mode != Mode::Refresh);
-        let result = match &kept {
-            Some(resolution) => builder.run_resolved(step, resolution.clone()).await?,
-            None => builder.run(step).await?,
-        };
+        let mut build = PackageBuild::new(
+            builder,
+            &self.source.file,
+            (step, requirements),
+            kept.as_deref(),
+            self.is_for_command,
+        );
+        let result = build.run(builder).await?;
         if result.exit_code != 0 {
             let error = self.failure(builder, &result).await;
             if kept.is_some() {
@@ -205,6 +225,7 @@ impl<'a> Recipe<'a> {
             return Err(error);
         }
         builder.accept(&result).await?;
+        build.remember(builder, &result).await?;
         if kept.is_none() {
             builder.read(&result, RESOLUTION_FILE).await?.inspect(|resolution| record.write(resolution));
         }
@@ -237,7 +258,7 @@ impl<'a> Recipe<'a> {
             None if self.plan.has_lock => Locking::Needless,
             None => Locking::Impossible,
         };
-        Ok((report, locking))
+        Ok(Packages { report, locking, takes_earlier_parts: build.takes_earlier_parts() })
     }
 
     /// Says why the packages may not be those that the user expects.

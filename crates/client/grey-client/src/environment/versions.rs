@@ -19,7 +19,7 @@ use crate::system::cache_directory;
 pub(super) struct Record(Option<PathBuf>);
 
 impl Record {
-    fn new(path: &Path, subject: &str) -> Record {
+    pub(super) fn new(path: &Path, subject: &str) -> Record {
         let mut name = DigestBuilder::domain("grey/versions/v1");
         name.field(path.as_os_str().as_encoded_bytes());
         name.field(subject.as_bytes());

@@ -1,4 +1,4 @@
-"""Writes the bytecode of the modules below a prefix into another directory, under the same relative paths.
+"""Writes the bytecode of batches of modules below a prefix into other directories, under the same relative paths.
 
 A layer never changes, so the bytecode is of the kind that Python does not check against its source (PEP 552).
 """
@@ -10,18 +10,9 @@ import marshal
 import os
 import struct
 import sys
-from collections.abc import Iterator
 from importlib.util import MAGIC_NUMBER, cache_from_source, source_hash
 
-# Tests are more than half of the code of pandas and SciPy. Python compiles these when something imports them.
-SKIPPED = {"__pycache__", "tests", "idlelib", "lib2to3", "turtledemo", "pydoc_data"}
 BY_TIME, UNCHECKED, BY_HASH = (MAGIC_NUMBER + struct.pack("<I", flags) for flags in (0, 1, 3))
-
-
-def modules() -> Iterator[str]:
-    for directory, below, names in os.walk("."):
-        below[:] = sorted(set(below) - SKIPPED)
-        yield from (os.path.join(directory, name) for name in sorted(names) if name.endswith(".py"))
 
 
 def code_of(path: str, source: bytes) -> bytes:
@@ -34,12 +25,12 @@ def code_of(path: str, source: bytes) -> bytes:
     return marshal.dumps(compile(source, path, "exec", dont_inherit=True))
 
 
-def main(prefix: str, target: str, share: str, shares: str) -> None:
-    gc.disable()
-    # The prefix must not become a place of imports.
-    sys.path[:] = filter(None, sys.path)
-    os.chdir(prefix)
-    for path in list(modules())[int(share) :: int(shares)]:
+def compile_batch(prefix: str, batch: str) -> None:
+    """The file has the target directory, and then the modules."""
+    with open(batch, "rb") as file:
+        target, *names = os.fsdecode(file.read()).split("\0")
+    for name in names:
+        path = "./" + name
         try:
             with open(path, "rb") as file:
                 source = file.read()
@@ -54,6 +45,19 @@ def main(prefix: str, target: str, share: str, shares: str) -> None:
         os.makedirs(os.path.dirname(cached), exist_ok=True)
         with open(cached, "wb") as output:
             output.write(UNCHECKED + source_hash(source) + code)
+
+
+def main(prefix: str, batches: str, first: str, end: str, step: str) -> None:
+    gc.disable()
+    # The prefix must not become a place of imports.
+    sys.path[:] = filter(None, sys.path)
+    os.chdir(prefix)
+    for number in range(int(first), int(end), int(step)):
+        if os.fork() == 0:
+            compile_batch(prefix, os.path.join(batches, str(number)))
+            os._exit(0)
+        if os.wait()[1] != 0:
+            sys.exit(1)
 
 
 main(*sys.argv[1:])

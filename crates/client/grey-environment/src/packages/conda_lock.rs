@@ -8,7 +8,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::files;
-use super::prefix::{Package, site_packages};
+use super::files::site_packages;
+use super::prefix::Package;
 use crate::error::EnvironmentError;
 use crate::installed::origin;
 use crate::settings::Urls;

@@ -10,6 +10,7 @@ use std::time::SystemTime;
 
 use toml::{Table, Value};
 
+use super::summary::SKELETON_MARK;
 use super::{files, prefix};
 use crate::error::EnvironmentError;
 use crate::hashes::locks;
@@ -30,14 +31,19 @@ pub(super) fn is_enforced(record: &Path) -> bool {
 /// Runs `uv pip install`, and marks what it has installed. No earlier run may have installed anything.
 fn install(task: &BuildTask, uv: &mut Command, prefix: &Path) -> Result<(), EnvironmentError> {
     task.run(uv.args(["--no-deps", "--require-hashes", "--no-compile-bytecode"]))?;
-    let Some(site) = prefix::site_packages(prefix)? else { return Ok(()) };
-    for record in files::list(&site)?.iter().filter(|record| prefix::is_from_uv(record)) {
-        let file = record.join("INSTALLER");
-        File::open(&file)
-            .and_then(|opened| opened.set_modified(MARK))
-            .map_err(EnvironmentError::io(&file))?;
+    let Some(site) = files::site_packages(prefix)? else { return Ok(()) };
+    for record in files::list(&site)? {
+        // The skeleton of a package keeps the mark that its build has given it.
+        if prefix::is_from_uv(&record) && !record.join(SKELETON_MARK).exists() {
+            mark(&record)?;
+        }
     }
     Ok(())
+}
+
+pub(super) fn mark(record: &Path) -> Result<(), EnvironmentError> {
+    let file = record.join("INSTALLER");
+    File::open(&file).and_then(|opened| opened.set_modified(MARK)).map_err(EnvironmentError::io(&file))
 }
 
 /// `uv` is `uv pip install` without any file, and `resolve` is `uv pip compile` with the user's.

@@ -33,6 +33,64 @@ pub(super) fn texts_below(directory: &Path) -> Result<Vec<PathBuf>, EnvironmentE
     Ok(texts)
 }
 
+/// The prefix's `site-packages`. An environment of pixi may have no Python.
+pub(super) fn site_packages(prefix: &Path) -> Result<Option<PathBuf>, EnvironmentError> {
+    let libraries = list(&prefix.join("lib"))?;
+    let pythons = libraries.iter().filter(|path| name(path).starts_with("py") && !path.is_symlink());
+    Ok(pythons.map(|path| path.join("site-packages")).find(|path| path.is_dir()))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum EntryKind {
+    File,
+    /// A file without content that is no program.
+    EmptyFile,
+    Symlink,
+    EmptyDirectory,
+}
+
+#[derive(Clone)]
+pub(super) struct Entry {
+    /// Its path from the top of its tree.
+    pub path: String,
+    pub kind: EntryKind,
+}
+
+/// Whether a name is not that of Python's directories with bytecode.
+pub(super) fn is_no_cache(name: &str) -> bool {
+    name != "__pycache__"
+}
+
+/// The files, symlinks and empty directories of a tree, in a fixed order. `keep` gets the last part of each path.
+pub(super) fn entries(top: &Path, keep: fn(&str) -> bool) -> Result<Vec<Entry>, EnvironmentError> {
+    let mut entries = Vec::new();
+    let mut open = vec![top.to_owned()];
+    while let Some(place) = open.pop() {
+        let facts = place.symlink_metadata().map_err(EnvironmentError::io(&place))?;
+        let kind = if facts.is_dir() {
+            let before = open.len();
+            open.extend(list(&place)?.into_iter().rev().filter(|below| keep(name(below))));
+            if open.len() > before || place == top {
+                continue;
+            }
+            EntryKind::EmptyDirectory
+        } else if facts.is_symlink() {
+            EntryKind::Symlink
+        } else if !facts.is_file() {
+            continue;
+        } else if facts.len() == 0 && !grey_inputs::is_executable(&facts) {
+            EntryKind::EmptyFile
+        } else {
+            EntryKind::File
+        };
+        let Some(path) = place.strip_prefix(top).ok().and_then(Path::to_str) else {
+            return Err(EnvironmentError::invalid(&place, "names in an environment must be UTF-8"));
+        };
+        entries.push(Entry { path: path.to_owned(), kind });
+    }
+    Ok(entries)
+}
+
 /// The last part of a path.
 pub(super) fn name(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()

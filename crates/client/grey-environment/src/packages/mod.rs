@@ -1,10 +1,15 @@
 //! Builds the first layer inside of a task: the packages and their Python, without the project's own code.
 
 mod activation;
+mod bytecode;
 mod conda;
 mod conda_lock;
 mod enforcement;
 mod files;
+mod groups;
+mod identities;
+mod parallel;
+mod parts;
 mod pixi;
 mod poetry;
 mod preferences;
@@ -12,32 +17,56 @@ mod prefix;
 mod python;
 mod relock;
 mod resolution;
+mod skeletons;
 mod stubs;
+mod summary;
 mod uv;
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 
 pub(crate) use files::list;
 pub(crate) use stubs::read_metadata;
 
+use self::summary::Summary;
 use crate::error::EnvironmentError;
 use crate::installed::Installed;
 use crate::recipe::{Kind, RECIPE_FILE, Recipe};
-use crate::step::{REPORT_FILE, Report};
+use crate::step::{EARLIER_PARTS_FILE, REPORT_FILE, Report};
 use crate::text;
 use crate::tools::{BuildTask, read_json, write};
 
 pub(crate) fn build(task: &BuildTask) -> Result<(), EnvironmentError> {
     let recipe: Recipe = read_json(&task.inputs.join(RECIPE_FILE))?;
+    let file = task.inputs.join(EARLIER_PARTS_FILE);
+    if !file.exists() {
+        return install(task, &recipe, None);
+    }
+    let earlier: Summary = read_json(&file)?;
+    match install(task, &recipe, Some(&earlier)) {
+        // The tool may have missed the files of a package that stays.
+        Err(error) if skeletons::were_laid_out(task) => eprintln!("{error}; installing all packages anew"),
+        done => return done,
+    }
+    let used = ["project", "poetry", bytecode::DIRECTORY].map(|name| task.scratch.join(name));
+    for path in files::list(&task.out)?.into_iter().chain(used).filter(|path| path.exists()) {
+        let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+        removed.map_err(EnvironmentError::io(&path))?;
+    }
+    install(task, &recipe, Some(&earlier.without_skeletons()))
+}
+
+/// With `earlier`, it writes the layer in parts.
+fn install(task: &BuildTask, recipe: &Recipe, earlier: Option<&Summary>) -> Result<(), EnvironmentError> {
     let (tool, (manifest, mut report)) = match recipe.kind {
-        Kind::Pixi => ("pixi", pixi::install(task, &recipe)?),
-        Kind::Conda => ("conda", conda::install(task, &recipe)?),
+        Kind::Pixi => ("pixi", pixi::install(task, recipe)?),
+        Kind::Conda => ("conda", conda::install(task, recipe)?),
         Kind::Uv | Kind::Requirements | Kind::Script | Kind::Poetry | Kind::Pylock => {
-            ("uv", uv::install(task, &recipe)?)
+            ("uv", uv::install(task, recipe, earlier)?)
         }
     };
-    if let Some(lock) = recipe.lock.filter(|_| !report.resolved.is_empty()) {
+    if let Some(lock) = recipe.lock.as_ref().filter(|_| !report.resolved.is_empty()) {
         report.warnings.push(format!(
             "{lock} is out of date, so the build chose versions as `{tool} run` does; run `{tool} lock` to record them"
         ));
@@ -47,7 +76,11 @@ pub(crate) fn build(task: &BuildTask) -> Result<(), EnvironmentError> {
     report.installed =
         Installed::at(Path::new(&manifest.prefix)).map(|built| built.packages()).unwrap_or_default();
     report.built = Some(built(task, &report)?);
-    prefix::pack(task, manifest)?;
+    eprintln!("Compiling and packing the environment");
+    match earlier {
+        Some(earlier) => parts::pack(task, recipe, manifest, earlier, &mut report)?,
+        None => prefix::pack(task, manifest)?,
+    }
     write(&task.out.join(REPORT_FILE), text::json(&report)?)
 }
 

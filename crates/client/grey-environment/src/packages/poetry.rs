@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::python;
+use super::{python, skeletons};
 use crate::error::EnvironmentError;
 use crate::recipe::Selection;
 use crate::text;
@@ -40,6 +40,7 @@ pub(super) fn install(
 
     let mut poetry = task.program(&own.join("bin/poetry"));
     poetry.args(["install", "--no-interaction", "--no-root", "--no-directory"]);
+    poetry.args(skeletons::were_laid_out(task).then_some("--sync"));
     poetry.args(selection.groups.iter().map(|name| format!("--with={name}")));
     if selection.extras.iter().any(|name| name == "*") {
         poetry.arg("--all-extras");

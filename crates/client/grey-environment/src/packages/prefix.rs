@@ -4,22 +4,20 @@ use std::fmt;
 use std::fs::{self, File};
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use grey_image_manifest::layer::LayerManifest;
 
+use super::files::site_packages;
 use super::resolution::Commit;
 use super::stubs::STUB_MARK;
-use super::{enforcement, files};
+use super::{bytecode, enforcement, files};
 use crate::error::EnvironmentError;
 use crate::installed::{Installed, origin};
 use crate::layer::{Packer, SITE_HOOK, SITE_HOOK_FILE};
 use crate::step::LAYER_FILE;
 use crate::text::{self, package_name};
-use crate::tools::{BuildTask, numbers, write};
+use crate::tools::{BuildTask, write};
 
-/// The bytecode of a module depends on what its process has compiled before, so this must not depend on the machine.
-const SHARES: usize = 8;
 const MAX_SCRIPT_BYTES: u64 = 1 << 20;
 
 /// A package that a build has installed.
@@ -40,20 +38,13 @@ impl fmt::Display for Package {
     }
 }
 
-/// The prefix's `site-packages`. An environment of pixi may have no Python.
-pub(super) fn site_packages(prefix: &Path) -> Result<Option<PathBuf>, EnvironmentError> {
-    let libraries = files::list(&prefix.join("lib"))?;
-    let pythons = libraries.iter().filter(|path| files::name(path).starts_with("py") && !path.is_symlink());
-    Ok(pythons.map(|path| path.join("site-packages")).find(|path| path.is_dir()))
-}
-
 /// Whether uv has installed the package of a `.dist-info` directory.
 pub(super) fn is_from_uv(record: &Path) -> bool {
     fs::read(record.join("INSTALLER")).is_ok_and(|installer| installer.starts_with(b"uv"))
 }
 
 /// Whether an installer of Python's packages has installed it. Some of conda's packages name none.
-fn is_from_index(record: &Path) -> bool {
+pub(super) fn is_from_index(record: &Path) -> bool {
     let installer = fs::read_to_string(record.join("INSTALLER")).unwrap_or_default();
     ["uv", "pip", "Poetry"].iter().any(|name| installer.starts_with(name))
 }
@@ -135,39 +126,16 @@ fn forget_the_build(directory: &Path) -> Result<(), EnvironmentError> {
     write(&record, lines.concat())
 }
 
-/// Writes the layer. Tasks cannot store bytecode in it, so that is compiled meanwhile.
+/// Writes the layer as one archive.
 pub(super) fn pack(task: &BuildTask, mut manifest: LayerManifest) -> Result<(), EnvironmentError> {
-    eprintln!("Compiling and packing the environment");
     let prefix = PathBuf::from(&manifest.prefix);
-    let (path, bytecode) = (task.out.join(LAYER_FILE), task.scratch.join("bytecode"));
-    fs::create_dir(&bytecode).map_err(EnvironmentError::io(&bytecode))?;
+    let path = task.out.join(LAYER_FILE);
     let file = File::create(&path).map_err(EnvironmentError::io(&path))?;
     let mut packer = Packer::relocating(BufWriter::with_capacity(1 << 20, file), &manifest.prefix);
-    // Older versions cannot validate bytecode by anything but times.
-    let version = site_packages(&prefix)?.and_then(|site| Some(numbers(files::name(site.parent()?))));
-    let can_compile = version >= Some(vec![3, 7]) && prefix.join("bin/python").exists();
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = if can_compile { cpus.min(SHARES) } else { 0 };
-    let compile = |share: usize| {
-        let mut python = Command::new(prefix.join("bin/python"));
-        // The order of a set of constants follows the seed, which `-I` would ignore.
-        python
-            .env_remove("PYTHONHOME")
-            .env_remove("PYTHONPATH")
-            .env_remove("PYTHONOPTIMIZE")
-            .env("PYTHONHASHSEED", "0");
-        python.args(["-sSB", "-Wignore", "-c", include_str!("bytecode.py")]).args([&prefix, &bytecode]);
-        task.run(python.args([share.to_string(), SHARES.to_string()]))
-    };
-    std::thread::scope(|scope| {
-        let shares = |first: usize| (first..SHARES).step_by(threads).try_for_each(compile);
-        let compilers: Vec<_> = (0..threads).map(|first| scope.spawn(move || shares(first))).collect();
-        packer.tree("", &prefix, &|name| !name.ends_with("/__pycache__"))?;
-        compilers
-            .into_iter()
-            .try_for_each(|one| one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    })?;
-    packer.tree("", &bytecode, &|_| true)?;
+    packer.tree("", &prefix, &|name| !name.ends_with("/__pycache__"))?;
+    for directory in bytecode::compile(task, &prefix, &[&files::entries(&prefix, files::is_no_cache)?])? {
+        packer.tree("", &directory, &|_| true)?;
+    }
     manifest.architecture = Some(std::env::consts::ARCH.to_owned());
     packer.finish(manifest).map(drop)
 }

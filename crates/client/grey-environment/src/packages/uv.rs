@@ -7,7 +7,8 @@ use grey_image_manifest::layer::LayerManifest;
 use toml::{Table, Value};
 
 use super::prefix::Package;
-use super::{enforcement, poetry, preferences, prefix, python, relock, resolution, stubs};
+use super::summary::Summary;
+use super::{enforcement, poetry, preferences, prefix, python, relock, resolution, skeletons, stubs};
 use crate::error::EnvironmentError;
 use crate::hashes::{locks, requirements};
 use crate::pip_syntax::lines;
@@ -24,6 +25,7 @@ type Uv<'a> = &'a dyn Fn(&[&str]) -> Result<Command, EnvironmentError>;
 pub(super) fn install(
     task: &BuildTask,
     recipe: &Recipe,
+    earlier: Option<&Summary>,
 ) -> Result<(LayerManifest, Report), EnvironmentError> {
     let (root, venv) = (task.scratch.join("project"), task.placeholder()?);
     stubs::lay_out(task, recipe, &root)?;
@@ -31,6 +33,9 @@ pub(super) fn install(
     let python =
         python::carry(task, &python::find(task, &recipe.pythons, &directory)?, &venv.join("python"))?;
     python::create_venv(task, &python.program, &venv)?;
+    if let Some(earlier) = earlier {
+        skeletons::lay_out(task, recipe, earlier, &venv, &python.version)?;
+    }
 
     let pins = resolution::restore(task, &root, &python.version)?.python;
     let uv = |arguments: &[&str]| {
@@ -60,7 +65,7 @@ pub(super) fn install(
                 Ok::<_, EnvironmentError>(install)
             };
             enforcement::pylock(task, &file, install()?, &venv)?;
-            task.run(install()?.args(["--no-compile-bytecode", "--requirements"]).arg(&file))?;
+            task.run(install()?.args(["--exact", "--no-compile-bytecode", "--requirements"]).arg(&file))?;
         }
         _ => install_requirements(task, recipe, &uv, (&root, &venv), pins)?,
     }
@@ -201,7 +206,7 @@ fn install_requirements(
         pins = preferences::kept_by_uv(task, &preferences::read(task)?.python, compile()?)?;
     }
     let mut install = pip(recipe, uv, "install")?;
-    install.args(["--no-compile-bytecode", "--requirements"]).arg(&file);
+    install.args(["--exact", "--no-compile-bytecode", "--requirements"]).arg(&file);
     let mut resolve = compile()?;
     if !pins.is_empty() {
         constrain(task, &mut install, &directory, &pins)?;

@@ -31,7 +31,7 @@ const CERTIFICATES: [&str; 3] =
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
 const MAX_WARNINGS: usize = 20;
 const NETRC: &str = "home/.netrc";
-const PIXI_LOGINS: &str = "home/credentials.json";
+const PIXI_LOGINS: &str = "home/.pixi/credentials.json";
 
 /// The task in which this process runs.
 pub(crate) struct BuildTask {

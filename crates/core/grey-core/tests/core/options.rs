@@ -42,6 +42,7 @@ const OPTIONS: TaskOptions = TaskOptions {
     keep_on_cancel: None,
     image_layers: None,
     environment_layers: None,
+    environment_parts: None,
     architecture: None,
     run_as: None,
     separated: None,

@@ -120,6 +120,7 @@ fn cases_with(digest: Digest, directory: DirectoryReference, part: ArrayPart, se
         absent_files = Some([text()].into()) => Hit, Keeps;
         output_directories = set => Hit, Keeps;
         keep_all = set => Hit, Keeps;
+        environment_parts = set => Hit, Keeps;
         directories = Some(vec![InputDirectory { path: text(), content: directory }]) => Miss, Keeps;
         trees = Some(vec![TaskTree { place: "/".to_owned(), blob: blob(1, 1) }]) => Miss, Keeps;
         environment_layers = Some(vec![blob(1, 1)]) => Miss, Keeps;

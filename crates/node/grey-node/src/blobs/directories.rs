@@ -7,10 +7,11 @@ use std::os::unix::ffi::OsStrExt;
 use futures_util::TryStreamExt;
 use grey_api::Problem;
 use grey_blob::{BlobError, Pieces};
-use grey_core::DirectoryReference;
+use grey_core::{BlobReference, DirectoryReference};
 use grey_directory::{
     Blob, DirectoryError, Entry, Index, Kind, MAX_INDEX_BYTES, MAX_PACK_BYTES, Order, entries_of,
 };
+use grey_image_manifest::layer::MAX_LAYER_INDEX_BYTES;
 use grey_proof::Digest;
 use grey_proof::provenance::ListedEntry;
 use tar::{Builder, EntryType, Header};
@@ -83,6 +84,19 @@ pub async fn index(blobs: &Blobs, directory: &DirectoryReference) -> Result<Inde
     let bytes = read(blobs, &directory.index.digest, MAX_INDEX_BYTES).await?;
     memory::take(bytes.len())?;
     Ok(Index::decode(&bytes)?)
+}
+
+/// The parts of a layer of an environment. `None` if it is an archive itself.
+pub async fn parts_of_layer(
+    blobs: &Blobs,
+    layer: &BlobReference,
+) -> Result<Option<Vec<BlobReference>>, ReadError> {
+    if layer.size_bytes > MAX_LAYER_INDEX_BYTES {
+        return Ok(None);
+    }
+    let bytes = read(blobs, &layer.digest, MAX_LAYER_INDEX_BYTES).await?;
+    let index = Index::decode(&bytes).ok().filter(|index| index.packs.is_empty() && !index.files.is_empty());
+    Ok(index.map(|index| index.blobs().collect()))
 }
 
 /// Takes the memory for an entry that the current request lists.

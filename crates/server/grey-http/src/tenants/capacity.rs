@@ -89,6 +89,7 @@ pub(crate) async fn show(
         partitions: partitions(&node.live.membership().partitions, groups.keys()),
         api_access: true,
         at_most_once: true,
+        environment_parts: user.feature_level >= grey_core::COMMAND_LEVEL,
         enforces_ownership: is_limited_to_own(&node.live, &principal, tenant),
         sandbox: Some(user.least_isolation.name().to_owned()),
         host_network: user.least_isolation < SandboxLevel::Full || widest == TaskNetwork::Host,

@@ -1,11 +1,12 @@
 //! Checks of a submission before it is proposed: its limits, its content, and the workers that it needs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use grey_api::{ErrorCode, Problem, Reason};
 use grey_core::{BlobReference, Items, JobId, Resources, Submit, TaskSpec, amount, limits, validate};
 use grey_directory::MAX_INDEX_BYTES;
+use grey_node::blobs::directories::{self, ReadError};
 use grey_node::blobs::item_lists;
 use grey_node::blobs::item_lists::{ListProblem, UsedLines};
 use grey_proof::Digest;
@@ -111,6 +112,7 @@ pub async fn validate_and_measure(
         check_blob(&node.stored, scope, &field, &blob.digest, blob.size_bytes, again).await
     };
     stream::iter(blobs).map(check).buffered(CONCURRENT_CHECKS).try_collect::<()>().await?;
+    mark_layers_in_parts(&node.stored, submission).await?;
     let mut listed = check_item_lists(&node.stored, scope, submission, at, again).await?;
     let mut others = Vec::new();
     if !listed.is_empty()
@@ -123,6 +125,27 @@ pub async fn validate_and_measure(
         first.spec.options.listed_blobs = Some(listed).filter(|blobs| !blobs.is_empty()).map(Into::into);
     }
     webhook::check(node, submission).await.map(|()| Validated { unnamed: others, notes })
+}
+
+/// Notes which groups have an index as their first layer, so that the cluster keeps its parts and lets workers read them.
+async fn mark_layers_in_parts(stored: &StoredWork, submission: &mut Submit) -> Result<(), Problem> {
+    let mut is_in_parts = BTreeMap::new();
+    for group in &mut submission.groups {
+        let Some(layer) = group.spec.work().environment_layers.first().copied() else { continue };
+        if let btree_map::Entry::Vacant(unknown) = is_in_parts.entry(layer.digest) {
+            let parts = directories::parts_of_layer(&stored.blobs, &layer).await;
+            let parts = parts.map_err(|error| match error {
+                ReadError::Blobs(error) => content_refused(error),
+                ReadError::Memory(problem) => problem,
+                other => Problem::new(ErrorCode::Internal, other.to_string()),
+            })?;
+            unknown.insert(parts.is_some());
+        }
+        if is_in_parts.get(&layer.digest) == Some(&true) {
+            group.spec.options.environment_parts = Some(());
+        }
+    }
+    Ok(())
 }
 
 /// Checks the lists of items of a submission's arrays, and the indexes of its directories. Returns the blobs that
@@ -144,7 +167,9 @@ async fn check_item_lists(
     }
     for (number, group) in submission.groups.iter().enumerate() {
         for index in group.spec.indexes().filter(|index| indexes.insert((index.digest, index.size_bytes))) {
-            let field = format!("tasks[{}].directories", at(number));
+            let is_layer = group.spec.index_of_parts() == Some(index);
+            let name = if is_layer { "environment_layers" } else { "directories" };
+            let field = format!("tasks[{}].{name}", at(number));
             if index.size_bytes > MAX_INDEX_BYTES {
                 let problem =
                     Problem::new(ErrorCode::OutOfBounds, format!("`{field}` has an index that is too large"));

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::{Problem, StoredEnvironment, TaskRequest};
 use grey_core::{BlobReference, JobId, JobInfo, JobRecord, State, TaskSpec, TenantId};
-use grey_image_manifest::layer::LAYER_FILE;
+use grey_image_manifest::layer::{LAYER_FILE, LAYER_INDEX};
+use grey_node::blobs::directories;
 use grey_node::clock::wall_ms;
 use grey_node::memory::read_history;
 use grey_proof::Digest;
@@ -23,11 +24,13 @@ const MAX_LIVE_READ: usize = 20_000;
 
 pub struct Environment {
     pub status: StoredEnvironment,
-    /// The size of each stored layer.
+    /// The size of each stored layer, and of each of its parts.
     pub layers: BTreeMap<Digest, u64>,
+    /// Its first layer, if that is in parts.
+    index: Option<BlobReference>,
 }
 
-/// The environments of a tenant, by their largest layers.
+/// The environments of a tenant, by their largest layers. A layer in parts counts as the largest.
 #[derive(Default)]
 pub struct Environments {
     pub all: BTreeMap<Digest, Environment>,
@@ -43,11 +46,17 @@ fn step_of<'a>(info: &'a JobInfo, spec: &TaskSpec) -> Option<&'a str> {
 
 impl Environments {
     /// Notes that layers were used together. Returns their environment.
-    fn add_layers(&mut self, layers: &[BlobReference], at_ms: u64) -> Option<&mut StoredEnvironment> {
-        let largest = layers.iter().max_by_key(|layer| layer.size_bytes)?.digest;
+    fn add_layers(
+        &mut self,
+        layers: &[BlobReference],
+        index: Option<BlobReference>,
+        at_ms: u64,
+    ) -> Option<&mut StoredEnvironment> {
+        let largest = index.as_ref().or(layers.iter().max_by_key(|layer| layer.size_bytes))?.digest;
         let environment = self.all.entry(largest).or_insert_with(|| Environment {
             status: StoredEnvironment { id: largest.to_string(), ..StoredEnvironment::default() },
             layers: BTreeMap::new(),
+            index,
         });
         environment.layers.extend(layers.iter().map(|layer| (layer.digest, layer.size_bytes)));
         environment.status.used_at_ms = environment.status.used_at_ms.max(at_ms);
@@ -56,7 +65,8 @@ impl Environments {
 
     /// Later jobs must be added first.
     fn add_task(&mut self, job: JobId, info: &JobInfo, spec: &TaskSpec, at_ms: u64) {
-        let Some(status) = self.add_layers(spec.work().environment_layers, at_ms) else { return };
+        let layers = spec.work().environment_layers;
+        let Some(status) = self.add_layers(layers, spec.index_of_parts(), at_ms) else { return };
         if status.last_job.is_none() && step_of(info, spec).is_none() {
             status.last_job = Some(job.to_string());
             status.last_job_name = Some(info.name.clone())
@@ -70,11 +80,13 @@ impl Environments {
         let Some(step) = step_of(&record.info, spec) else { return Ok(()) };
         let Some(attempt) = results.success(tasks.first)? else { return Ok(()) };
         let mut files = attempt.result().into_iter().flat_map(|result| &result.files);
-        let Some(file) = files.find(|file| file.path == LAYER_FILE.as_bytes()) else { return Ok(()) };
+        let names = [LAYER_FILE, LAYER_INDEX].map(str::as_bytes);
+        let Some(file) = files.find(|file| names.contains(&file.path.as_slice())) else { return Ok(()) };
         let layer = BlobReference { digest: file.content.digest(), size_bytes: file.content.size_bytes() };
         self.builds.entry(layer.digest).or_default().push(job);
         let below = spec.work().environment_layers;
-        let status = self.add_layers(&[below, &[layer]].concat(), record.ended_at_ms);
+        let index = if file.path == LAYER_INDEX.as_bytes() { Some(layer) } else { spec.index_of_parts() };
+        let status = self.add_layers(&[below, &[layer]].concat(), index, record.ended_at_ms);
         if let Some(status) = status.filter(|_| below.is_empty()) {
             status.name.get_or_insert_with(|| step.to_owned());
         }
@@ -134,12 +146,19 @@ pub async fn find(stored: &StoredWork, tenant: TenantId) -> Result<Environments,
     let layers = found.all.values().flat_map(|environment| environment.layers.keys().copied()).collect();
     let inputs = inputs_among(&stored.live, tenant, layers).await?;
     let Environments { all, builds } = &mut found;
-    all.retain(|id, Environment { status, layers }| {
+    all.retain(|id, Environment { status, layers, .. }| {
         layers.retain(|layer, _| inputs.contains_key(layer) || builds.contains_key(layer));
-        status.size_bytes = layers.values().copied().fold(0, u64::saturating_add);
         status.in_use = inputs.get(id) == Some(&true);
         layers.contains_key(id)
     });
+    for Environment { status, layers, index } in all.values_mut() {
+        if let Some(index) = index {
+            // Nothing can use an environment whose index is lost, and its parts expire.
+            let parts = directories::parts_of_layer(&stored.blobs, index).await.unwrap_or_default();
+            layers.extend(parts.iter().flatten().map(|part| (part.digest, part.size_bytes)));
+        }
+        status.size_bytes = layers.values().copied().fold(0, u64::saturating_add);
+    }
     Ok(found)
 }
 

@@ -6,10 +6,11 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use grey_agent::{Execution, ShownLayer, ShownTree, Surroundings};
+use grey_blob::Hold;
 use grey_core::{BlobReference, SandboxLevel, TaskSpec, TaskTree};
-use grey_image::{ImageSettings, LayerPlace, Tree, TreeCache, TreeError};
+use grey_image::{ImageSettings, LayerPlace, Layers, Parts, Tree, TreeCache, TreeError};
 use grey_node::attempts::room_wait::{RoomWait, waits_for_room};
-use grey_node::blobs::Blobs;
+use grey_node::blobs::{Blobs, directories};
 use grey_node::error::{GatherError, NodeError};
 use grey_node::spawn::spawn_blocking;
 use grey_proof::{Digest, DigestBuilder};
@@ -44,6 +45,15 @@ struct Wanted {
     layers: Vec<BlobReference>,
     /// Set for a layer of an environment.
     environment: Option<LayerPlace>,
+    /// Set if `archive` is an index of parts. See [`Parts::family`].
+    family: Option<Digest>,
+}
+
+/// The files from which a tree is unpacked.
+enum Fetched {
+    Archive(PathBuf, Layers),
+    /// The parts that the tree's predecessor lacks, if it has one.
+    Parts(Parts, Layers, Option<Tree>),
 }
 
 fn asks_for_entrypoint(spec: &TaskSpec) -> bool {
@@ -72,6 +82,7 @@ fn archives(spec: &TaskSpec, copy: u8) -> Vec<Wanted> {
             archive: tree.blob,
             layers,
             environment: None,
+            family: None,
         }
     };
     spec.options.trees.iter().flatten().map(one).collect()
@@ -127,6 +138,10 @@ impl Trees {
             hash.field(execution.tenant.as_bytes());
             layers.first().into_iter().for_each(|first| hash.field(&first.key.0));
             let key = hash.finish();
+            let mut family = DigestBuilder::domain("grey/environment-family/v1");
+            family.field(&[is_full.into(), self.has_mounts.into()]);
+            family.field(execution.tenant.as_bytes());
+            let is_in_parts = number == 1 && execution.spec.index_of_parts().is_some();
             let path = if is_full {
                 Path::new(ENVIRONMENT).join(number.to_string())
             } else {
@@ -145,6 +160,7 @@ impl Trees {
                     base,
                     is_exposed: !self.has_mounts,
                 }),
+                family: is_in_parts.then(|| family.finish()),
             });
         }
         layers
@@ -179,6 +195,28 @@ impl Trees {
         lock
     }
 
+    async fn fetch(
+        &self,
+        inputs: &Inputs,
+        wanted: &Wanted,
+        may_take_over: bool,
+        hold: &mut Hold,
+    ) -> Result<Fetched, GatherError> {
+        let archive = inputs.path(&wanted.archive, hold).await?;
+        let Some((family, place)) = wanted.family.zip(wanted.environment.clone()) else {
+            let layers = wanted.layers.iter().map(|layer| (layer.digest, *layer)).collect();
+            return Ok(Fetched::Archive(archive, inputs.paths_by_digest(layers, Check::Digest, hold).await?));
+        };
+        let listed = directories::parts_of_layer(&inputs.blobs, &wanted.archive).await?;
+        let mut missing = BTreeMap::from_iter(listed.into_iter().flatten().map(|part| (part.digest, part)));
+        let parts = Parts { family, digests: missing.keys().copied().collect(), place };
+        let predecessor = if may_take_over { self.cache.predecessor(&wanted.key, &parts) } else { None };
+        for digest in predecessor.iter().flat_map(|tree| tree.parts_for(&parts)) {
+            missing.remove(&digest);
+        }
+        Ok(Fetched::Parts(parts, inputs.paths_by_digest(missing, Check::Digest, hold).await?, predecessor))
+    }
+
     /// Unpacks one of a task's archives, after it was fetched and verified. The task holds the trees `earlier` of its
     /// list meanwhile. Later ones may be evicted, so that the result does not depend on the cache.
     ///
@@ -186,30 +224,40 @@ impl Trees {
     async fn unpack(
         self: &Arc<Trees>,
         inputs: &Inputs,
-        Wanted { key, subject, archive, layers, environment, .. }: &Wanted,
+        wanted: &Wanted,
         earlier: &BTreeSet<Digest>,
         may_wait: bool,
     ) -> Result<bool, GatherError> {
+        let Wanted { key, subject, archive, environment, .. } = wanted;
         let only = Arc::new(self.only(*key).lock_owned().await);
         let others: Arc<[Tree]> = earlier.iter().filter_map(|digest| self.cache.get(digest)).collect();
         let mut room = RoomWait::default();
         let mut is_logged = false;
+        let mut may_take_over = true;
         while self.cache.get(key).is_none() {
             let mut hold = inputs.blobs.local.hold();
-            let (blob, archive) = (archive.digest, inputs.path(archive, &mut hold).await?);
-            let layers = layers.iter().map(|layer| (layer.digest, *layer)).collect();
-            let layers = inputs.paths_by_digest(layers, Check::Digest, &mut hold).await?;
+            let blob = archive.digest;
+            let fetched = self.fetch(inputs, wanted, std::mem::take(&mut may_take_over), &mut hold).await?;
             let (trees, digest, others, only) = (self.clone(), *key, others.clone(), only.clone());
             let turn = grey_node::memory::decoder_turn().await;
             let (place, started) = (environment.clone(), Instant::now());
             let unpacking = move || {
                 // The thread goes on after a cancel of this task, and the next task must wait for it.
                 let _held = (only, hold, turn);
-                trees.cache.unpack_as(&digest, (&archive, &layers), place.as_ref(), &others)
+                match fetched {
+                    Fetched::Archive(archive, layers) => {
+                        trees.cache.unpack_as(&digest, (&archive, &layers), place.as_ref(), &others).map(Some)
+                    }
+                    Fetched::Parts(parts, files, predecessor) => {
+                        trees.cache.unpack_parts(&digest, (&parts, &files), predecessor, &others)
+                    }
+                }
             };
             let unpacked = spawn_blocking(unpacking).await;
             match unpacked.map_err(|error| GatherError::Failed(error.to_string()))? {
-                Ok(_) => {
+                // Another task has come to use the predecessor.
+                Ok(None) => {}
+                Ok(Some(_)) => {
                     tracing::info!(%blob, took = ?started.elapsed(), "unpacked {}", subject.escape_debug());
                     break;
                 }

@@ -81,9 +81,12 @@ fn hide_unlisted(argument: clap::Arg) -> clap::Arg {
 
 pub fn build(arguments: &BuildArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     with_each(arguments, true, target, output, async |built, _| {
-        let layers = built.environment_layers.iter();
-        let rows =
-            Vec::from_iter(layers.map(|layer| vec![layer.digest.clone(), shown_size(layer.size_bytes)]));
+        let mut parts_bytes = built.parts_bytes;
+        let mut rows = Vec::new();
+        for layer in &built.environment_layers {
+            let size_bytes = layer.size_bytes.saturating_add(parts_bytes.take().unwrap_or(0));
+            rows.push(vec![layer.digest.clone(), shown_size(size_bytes)]);
+        }
         output.result(built, || table(&["LAYER", "SIZE"], &rows))
     })
 }

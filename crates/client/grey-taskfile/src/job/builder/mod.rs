@@ -708,8 +708,12 @@ impl<'a> Builder<'a> {
         }
         let inputs = &mut self.prepared.inputs;
         let whole = |archive| Image { archive, layers: Vec::new() };
-        match if is_image { inputs.add_image(&path, &known.1) } else { inputs.add_archive(&path).map(whole) }
-        {
+        let added = match self.rules {
+            _ if !is_image => inputs.add_archive(&path).map(whole),
+            Rules::Released => inputs.add_image(&path, &known.1),
+            Rules::Present => inputs.add_image_by_layer(&path, &known.1),
+        };
+        match added {
             Ok(read) => {
                 self.archives.insert(known, read.clone());
                 Some(read)

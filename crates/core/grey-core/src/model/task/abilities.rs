@@ -82,6 +82,7 @@ abilities! {
     ClosedNetwork = 93,
     GatewayNetwork = 94,
     OfferedInput = 95,
+    EnvironmentParts = 96,
     SizedPools = 256,
     LargeOutputs = 257,
     ReadCheck = 258,

@@ -201,6 +201,7 @@ impl Work<'_> {
             trees: _,
             image_layers: _,
             environment_layers: _,
+            environment_parts: _,
             outputs: _,
             optional_outputs: _,
             output_paths: _,

@@ -86,6 +86,7 @@ impl TaskSpec {
             // These follow from the command, the image and the outputs.
             own_binary: _,
             image_layers: _,
+            environment_parts: _,
             large_outputs: _,
             output_directories: _,
             keep_all: _,

@@ -81,6 +81,7 @@ impl Definition {
             // These follow from the command, the image and the outputs.
             own_binary: _,
             image_layers: _,
+            environment_parts: _,
             large_outputs: _,
             output_directories: _,
             keep_all: _,

@@ -173,9 +173,16 @@ impl TaskSpec {
         files.chain(directories).fold(0, u64::saturating_add)
     }
 
-    /// The blobs that list the content of its directories.
+    /// The blobs that list the content of its directories, and the parts of its environment.
     pub fn indexes(&self) -> impl Iterator<Item = BlobReference> + '_ {
-        self.options.directories.iter().flatten().map(|directory| directory.content.index)
+        let directories = self.options.directories.iter().flatten().map(|directory| directory.content.index);
+        directories.chain(self.index_of_parts())
+    }
+
+    /// The first layer of its environment, if that lists archives.
+    pub fn index_of_parts(&self) -> Option<BlobReference> {
+        self.options.environment_parts?;
+        self.options.environment_layers.as_ref()?.first().copied()
     }
 
     /// The position of a task in its array. `group` is the first task of its group.

@@ -313,6 +313,8 @@ impl Tour {
             options.absent_files = Some(["data".to_owned()].into());
             options.output_directories = Some(());
             options.keep_all = Some(());
+            options.environment_layers = Some(vec![blob(30, 100)]);
+            options.environment_parts = Some(());
         });
         self.submit(spec, 1);
         let [attempt] = self.start()[..] else { panic!() };

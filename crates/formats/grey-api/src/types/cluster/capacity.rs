@@ -25,6 +25,9 @@ pub struct Capacity {
     /// Whether its tasks may have `at_most_once`; always true.
     #[serde(default)]
     pub at_most_once: bool,
+    /// Whether the first of a task's `environment_layers` may be an index of parts.
+    #[serde(default)]
+    pub environment_parts: bool,
     /// Whether the caller may change only its own jobs in this tenant.
     #[serde(default)]
     pub enforces_ownership: bool,

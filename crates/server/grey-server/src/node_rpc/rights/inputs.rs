@@ -29,6 +29,7 @@ impl HeldGroup {
 
     fn sources(&self, index: u64) -> Vec<Source> {
         let mut sources: Vec<Source> = self.directories().map(Source::Directory).collect();
+        sources.extend(self.spec.index_of_parts().map(Source::Parts));
         let Some(stage) = &self.stage else { return sources };
         let outputs = |key| Source::Outputs { key, stage: stage.clone(), spec: self.spec.clone(), index };
         if self.spec.follows_by_item() {

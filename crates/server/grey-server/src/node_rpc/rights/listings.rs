@@ -31,6 +31,8 @@ const ONE_READ_MIB: (u64, u64) = (8, 128);
 #[derive(Clone)]
 pub(super) enum Source {
     Directory(DirectoryReference),
+    /// The index of a layer of an environment.
+    Parts(BlobReference),
     Items(BlobReference),
     /// The output files that a task gets, as of an entry. `key` is the same for all tasks that get the same files.
     Outputs {
@@ -52,6 +54,7 @@ impl Source {
     pub(super) fn key(&self) -> Key {
         match self {
             Source::Directory(directory) => Key::Directory(directory.index.digest),
+            Source::Parts(index) => Key::Directory(index.digest),
             Source::Items(list) => Key::Items(list.digest),
             Source::Outputs { key, .. } => Key::Outputs(*key),
         }
@@ -142,6 +145,11 @@ impl Listings {
         let (mut digests, directories) = match source {
             Source::Items(list) => return self.read_items(list).await,
             Source::Directory(directory) => (Vec::new(), vec![directory]),
+            Source::Parts(index) => {
+                let parts =
+                    directories::parts_of_layer(&self.blobs, &index).await.map_err(Refusal::undecided)?;
+                (parts.iter().flatten().map(|part| part.digest).collect(), Vec::new())
+            }
             Source::Outputs { key, stage, spec, index } => {
                 let _room = self.room_for(0).await;
                 let inputs = stage.sources_of(&spec, key);
