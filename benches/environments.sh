@@ -28,25 +28,33 @@ both() { # NAME
   seconds in_project "$grey" run python train.py >>"$1.grey"
   grep -qx 3 log
 }
-for _ in $(seq "${FIRST_ROUNDS:-3}"); do
+start_empty() {
   "$grey" down --quiet
   chmod -R u+w .
   rm -rf cache data project/.venv
   seconds "$grey" run true >/dev/null
+}
+for _ in $(seq "${FIRST_ROUNDS:-3}"); do
+  start_empty
   both first
 done
 for round in $(seq "${ROUNDS:-7}"); do
   echo "# $round" >>project/train.py
   both edited
 done
-disk_kib() { du -sk data | cut -f1; }
+
+# A worker removes the directory of a build in the background.
+disk_kib() { du -sk --exclude attempts data | cut -f1; }
+start_empty
+empty_kib=$(disk_kib)
+seconds in_project "$grey" run true >whole
 whole_kib=$(disk_kib)
 for package in idna tqdm attrs; do
   in_project uv add --quiet --no-sync "$package"
-  both added
+  seconds in_project "$grey" run true >>added
 done
+
 row "the first run, Grey / uv" first.grey first.uv
 row "after an edit, Grey / uv" edited.grey edited.uv
-row "one more package, Grey / uv" added.grey added.uv
-row "one more package / the first run, Grey" added.grey first.grey
-echo "disk for one more package: $((($(disk_kib) - whole_kib) / 3)) KiB of $whole_kib KiB"
+row "one more package / the first build" added whole
+echo "its disk: $((($(disk_kib) - whole_kib) / 3)) KiB / $((whole_kib - empty_kib)) KiB"
