@@ -73,8 +73,8 @@ jobs:
           persist-credentials: false
       # A release is built without a cache, which another workflow could have changed.
       - run: |
-          rustup toolchain install 1.95 --profile minimal
-          rustup default 1.95
+          rustup toolchain install 1.100 --profile minimal
+          rustup default 1.100
       # A version is built as a task of Grey, so that its artifacts have a proof.
       - id: build
         run: |
@@ -146,8 +146,8 @@ jobs:
           persist-credentials: false
       # This job pushes and signs the images, so it takes no cache either.
       - run: |
-          rustup toolchain install 1.95 --profile minimal
-          rustup default 1.95
+          rustup toolchain install 1.100 --profile minimal
+          rustup default 1.100
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: release

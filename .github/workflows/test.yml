@@ -140,7 +140,7 @@ jobs:
     timeout-minutes: 120
     # Debian's Slurm is the reference of `lab`, and Ubuntu has no package of User Mode Linux for `limits`.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The lab's hosts need namespaces and cgroups. The overlays of tasks cannot write to the container's own overlay.
       options: --privileged --init --cgroupns host --volume /tmp --volume /var/tmp
     steps:

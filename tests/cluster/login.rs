@@ -269,7 +269,8 @@ fn people_log_in_at_a_provider_that_demands_basic_and_pkce_and_has_groups_in_use
     assert!(ran.status == 0 && ran.errors.contains("submitter of blue"), "{}", ran.errors);
     // Then: the web page logs in, too.
     let roots = reqwest::Certificate::from_pem_bundle(&std::fs::read(&ca).unwrap()).unwrap();
-    let builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+    let builder =
+        grey_api::web::client_without_roots().redirect(reqwest::redirect::Policy::none()).no_proxy();
     let browser =
         roots.into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate).build().unwrap();
     runtime().block_on(async {
@@ -313,7 +314,7 @@ fn browser_of_this_machine_logs_the_command_line_in() {
     let shown = reqwest::Url::parse(&shown).unwrap();
     let redirect = shown.query_pairs().find(|(name, _)| name == "redirect_uri").unwrap().1.into_owned();
     let pages = runtime().block_on(async {
-        let browser = reqwest::Client::new();
+        let browser = grey_api::web::client_without_roots().build().unwrap();
         let mut pages = Vec::new();
         for url in [format!("{redirect}?code=c1&state=guessed").parse().unwrap(), shown] {
             let page = browser.get::<reqwest::Url>(url).send().await.unwrap();
@@ -398,7 +399,8 @@ fn browser_logs_in_by_code_and_gets_the_session_of_the_web_page() {
     let site = Site::new(vec![("k1", Key::p256())]);
     let address = site.cluster.address(1);
     let roots = reqwest::Certificate::from_pem_bundle(&std::fs::read(site.cluster.path("ca.pem")).unwrap());
-    let mut builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy();
+    let mut builder =
+        grey_api::web::client_without_roots().redirect(reqwest::redirect::Policy::none()).no_proxy();
     for root in roots.unwrap() {
         builder = builder.add_root_certificate(root);
     }

@@ -320,7 +320,7 @@ fn relay(mut client: UnixStream, cluster: &Path, breaks: &AtomicU32) {
     let mut part = [0; 8192];
     while let Ok(length @ 1..) = client.read(&mut part) {
         let is_broken = part[..length].starts_with(b"GET /v1/jobs/")
-            && breaks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
+            && breaks.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
         if is_broken || server.write_all(&part[..length]).is_err() {
             break;
         }

@@ -11,7 +11,7 @@ inputs:
 runs:
   using: composite
   steps:
-    - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt,llvm-tools && rustup default 1.95
+    - run: rustup toolchain install 1.100 --profile minimal --component clippy,rustfmt,llvm-tools && rustup default 1.100
       shell: bash
     # Data for incremental builds would only fill the disk and the cache.
     - run: printf '[build]\nincremental = false\n' >>"${CARGO_HOME:-$HOME/.cargo}/config.toml"

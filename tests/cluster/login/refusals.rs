@@ -21,8 +21,8 @@ impl Page {
     fn get(site: &Site, url: &str, cookie: &str) -> Page {
         let roots =
             reqwest::Certificate::from_pem_bundle(&std::fs::read(site.cluster.path("ca.pem")).unwrap());
-        let builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
-        let builder = builder.no_proxy().tls_built_in_root_certs(false);
+        let builder = grey_api::web::client_without_roots().redirect(reqwest::redirect::Policy::none());
+        let builder = builder.no_proxy();
         let builder = roots.unwrap().into_iter().fold(builder, reqwest::ClientBuilder::add_root_certificate);
         runtime().block_on(async {
             let response = builder.build().unwrap().get(url).header("cookie", cookie).send().await.unwrap();

@@ -69,7 +69,7 @@ pub fn roots() -> Vec<u8> {
     for certificate in webpki_root_certs::TLS_SERVER_ROOT_CERTS {
         text.extend(b"-----BEGIN CERTIFICATE-----\n");
         // 48 bytes make a line of 64 characters.
-        certificate.chunks(48).for_each(|line| text.extend(STANDARD.encode(line).bytes().chain([b'\n'])));
+        certificate.chunks(48).for_each(|line| text.extend(STANDARD.encode(line).bytes().chain(*b"\n")));
         text.extend(b"-----END CERTIFICATE-----\n");
     }
     text

@@ -195,7 +195,7 @@ async fn shown(session: &Session, job: &JobStatus) -> Result<Option<Shown>, Fail
     }
     let task = session.call(calls::get_task(&job.first_task)).await?;
     // A task that never began has no output.
-    Ok(Some(Shown::new(&task)).filter(|_| task.attempt > 0 || !task.ended()))
+    Ok((task.attempt > 0 || !task.ended()).then(|| Shown::new(&task)))
 }
 
 /// A page of the tasks of a job, each from its latest run.

@@ -167,7 +167,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
             .unwrap_or_default(),
         resources: asked.map(|asked| resources::rows(asked, result)).unwrap_or_default(),
         facts: item.into_iter().chain(asked.into_iter().flat_map(resources::facts)).collect(),
-        shown: Some(Shown::new(&task)).filter(|_| task.attempt > 0 || !task.ended()),
+        shown: (task.attempt > 0 || !task.ended()).then(|| Shown::new(&task)),
         files,
         more_files: further(more_files),
         proof,

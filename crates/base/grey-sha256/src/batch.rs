@@ -61,7 +61,7 @@ fn digests_of_pair(messages: [&[[u8; BLOCK_BYTES]]; 2]) -> [[u8; 32]; 2] {
     }
     messages.map(|blocks| {
         let mut state = INITIAL;
-        blocks.iter().for_each(|block| sha2::compress256(&mut state, core::slice::from_ref(block.into())));
+        sha2::block_api::compress256(&mut state, blocks);
         let mut digest = [0; 32];
         for (bytes, word) in digest.as_chunks_mut().0.iter_mut().zip(state) {
             *bytes = word.to_be_bytes();

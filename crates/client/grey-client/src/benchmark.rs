@@ -135,7 +135,7 @@ impl<'a> Bench<'a> {
                 && let Ok(Some(reason)) = waiting_reason(&client, &status).await
             {
                 self.reporter.note(&format!("{job} waits: {reason}"));
-                return core::future::pending().await;
+                core::future::pending::<()>().await;
             }
         }
     }

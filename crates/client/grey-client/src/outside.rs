@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use object_store::ClientOptions;
+use grey_api::web;
+use object_store::{Certificate, ClientOptions};
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder};
 
@@ -38,7 +39,7 @@ pub(crate) fn root_cause(error: &Cause) -> String {
 }
 
 fn builder() -> ClientBuilder {
-    Client::builder().user_agent(concat!("grey/", env!("CARGO_PKG_VERSION")))
+    web::client().user_agent(concat!("grey/", env!("CARGO_PKG_VERSION")))
 }
 
 /// A client for identity providers. It follows no redirect, because its requests have secrets.
@@ -55,7 +56,13 @@ pub fn registry(is_loopback: bool) -> reqwest::Result<Client> {
 
 /// The options for object storage, whose library builds the client itself.
 pub fn object_storage() -> ClientOptions {
-    ClientOptions::new().with_timeout(OBJECT_TIMEOUT)
+    web::install_cryptography();
+    let mut options = ClientOptions::new().with_timeout(OBJECT_TIMEOUT).with_no_system_certificates(true);
+    // The library would refuse plain HTTP, too, on a machine without any.
+    for root in web::machine_roots().iter().filter_map(|root| Certificate::from_der(root).ok()) {
+        options = options.with_root_certificate(root);
+    }
+    options
 }
 
 #[cfg(test)]

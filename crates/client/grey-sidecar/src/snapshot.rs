@@ -98,7 +98,7 @@ impl Snapshot {
             absent: names(&self.absent),
             setup: self.setup,
         };
-        let bytes = postcard::to_stdvec(&stored).map_err(|error| Error::failed(error.to_string()))?;
+        let bytes = postcard::to_vec(&stored).map_err(|error| Error::failed(error.to_string()))?;
         std::fs::write(path, bytes).map_err(|error| Error::io("write", path.display(), &error))
     }
 

@@ -161,7 +161,7 @@ impl Outbox {
         let record = RecordBytes { version: RECORD_VERSION, runs: runs(taken) };
         // Serialising to memory fails only for types without a known length, and runs have none of those.
         let manifests = ListedManifests::of(record.runs.iter().map(|run| &run.finished));
-        let bytes = postcard::to_allocvec(&WithManifests(&record, manifests)).unwrap_or_default();
+        let bytes = postcard::to_vec(&WithManifests(&record, manifests)).unwrap_or_default();
         changes.push((self.next_key, Some(bytes)));
         self.attempts.insert(&record.runs);
         self.records.insert(self.next_key, record.runs);
@@ -384,7 +384,7 @@ mod tests {
     }
 
     fn recovered(key: u64, runs: Vec<ReportedRun>) -> Result<usize, AgentError> {
-        let bytes = postcard::to_allocvec(&RecordBytes { version: RECORD_VERSION, runs }).unwrap();
+        let bytes = postcard::to_vec(&RecordBytes { version: RECORD_VERSION, runs }).unwrap();
         Outbox::recover([(key, bytes.as_slice())]).map(|outbox| outbox.attempts().count())
     }
 

@@ -40,7 +40,7 @@ pub struct PartClient(reqwest::Client);
 impl PartClient {
     /// A client with time limits for a connection, and for the whole transfer of a part.
     pub fn new(connect_timeout: Duration, part_timeout: Duration) -> Result<PartClient, PartError> {
-        let builder = reqwest::Client::builder().redirect(Policy::none());
+        let builder = crate::web::client().redirect(Policy::none());
         builder.connect_timeout(connect_timeout).timeout(part_timeout).build().map(PartClient).map_err(failed)
     }
 

@@ -28,6 +28,7 @@ mod system;
 #[doc(hidden)]
 pub mod tcp;
 mod types;
+pub mod web;
 
 pub use bucket_parts::{PartClient, PartError};
 pub use call::{Call, FINGERPRINT_HEADER, UNPLACEABLE_HEADER};

@@ -76,7 +76,7 @@ fn escaped(text: &[u8]) -> impl Iterator<Item = u8> {
 
 /// The line of an ignore file that matches exactly this path.
 pub(crate) fn rule_for(path: &[u8]) -> Vec<u8> {
-    [b'/'].into_iter().chain(escaped(path)).collect()
+    std::iter::once(b'/').chain(escaped(path)).collect()
 }
 
 /// Whether `*` and an ending match only these entries of their directory.
@@ -116,7 +116,11 @@ pub fn unsent(report: &Report, results: Option<&Path>) -> Vec<Unsent> {
         if matches!(cause, Cause::Ignored(_)) && group.len() > MAX_SINGLE && are_all(&group, ending) {
             found.push(Unsent {
                 shown: String::from_utf8_lossy(&[above, b"*", ending].concat()).into_owned(),
-                rule: [b'/'].into_iter().chain(escaped(above)).chain([b'*']).chain(escaped(ending)).collect(),
+                rule: std::iter::once(b'/')
+                    .chain(escaped(above))
+                    .chain(*b"*")
+                    .chain(escaped(ending))
+                    .collect(),
                 entries: group.iter().map(place).collect(),
                 cause,
             });

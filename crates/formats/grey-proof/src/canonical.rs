@@ -171,8 +171,8 @@ pub(crate) fn write_number(out: &mut Vec<u8>, mut value: u64) {
 pub(crate) fn write_digest(out: &mut Vec<u8>, value: &crate::Digest) {
     let mut digits = [b'"'; 66];
     let [_, pairs @ .., _] = &mut digits;
-    for (pair, byte) in pairs.chunks_exact_mut(2).zip(value.0) {
-        pair.copy_from_slice(&HEX[usize::from(byte)]);
+    for (pair, byte) in pairs.as_chunks_mut().0.iter_mut().zip(value.0) {
+        *pair = HEX[usize::from(byte)];
     }
     out.extend_from_slice(&digits);
 }

@@ -28,7 +28,7 @@ pub enum PlatformChallenge {
 /// Encodes a message.
 pub fn encode_platform<T: Serialize>(message: &T) -> Vec<u8> {
     // Serialising to memory fails only for types without a known length, and messages have none of those.
-    postcard::to_allocvec(message).unwrap_or_default()
+    postcard::to_vec(message).unwrap_or_default()
 }
 
 /// Reads a message of at most [`EVIDENCE_BYTES`]; every byte must be used.

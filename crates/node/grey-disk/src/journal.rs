@@ -55,7 +55,7 @@ fn checksum(length: [u8; 4], body: &[u8]) -> u32 {
 
 /// Encodes one change. One checksum covers it, so it is either complete or absent.
 fn frame(mark: [u8; MARK_BYTES], change: &Change) -> Result<Vec<u8>, StoreError> {
-    let body = postcard::to_allocvec(change).unwrap_or_default();
+    let body = postcard::to_vec(change).unwrap_or_default();
     let length = u32::try_from(body.len()).ok().filter(|length| *length as usize <= MAX_CHANGE_BYTES);
     let length = length
         .ok_or_else(|| StoreError::damaged(JOURNAL_FILE, "a new change", "it is too large to be written"))?

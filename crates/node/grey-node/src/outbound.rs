@@ -10,9 +10,8 @@ use grey_machine::addresses::is_machine_local;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::{Client, Proxy, Response, Url};
+use reqwest::{Proxy, Response, Url};
 use tokio::time::{timeout, timeout_at};
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore};
 
 use crate::node_client::root_of;
@@ -71,14 +70,14 @@ impl Default for Outbound {
 
 impl Outbound {
     fn with_proxy(proxy: &str, exceptions: &str) -> Outbound {
-        let proxies = Matcher::builder().https(proxy).no(exceptions).build();
+        let proxies = Matcher::builder().https(proxy).no(exceptions).build_lossy();
         Outbound { roots: Roots::Machine(Mutex::default()), proxies, connect_timeout: CONNECT_TIMEOUT }
     }
 
     /// A client for a service of the operator, which uses no proxy. With `trust`, the machine's roots do not count.
     pub(crate) fn direct(trust: Option<grey_api::Trust>, connect_timeout: Duration) -> Outbound {
         let roots = trust.map_or(Roots::Machine(Mutex::default()), Roots::Own);
-        Outbound { roots, proxies: Matcher::builder().build(), connect_timeout }
+        Outbound { roots, proxies: Matcher::builder().build_lossy(), connect_timeout }
     }
 
     /// Sends a request to a URL. `may_reach` decides on each address of the host, which is resolved only once, unless a
@@ -136,15 +135,14 @@ impl Outbound {
 
     /// Sends a request, and returns when the head of the answer has arrived.
     async fn exchange(&self, url: &Url, route: Route, request: Request<Vec<u8>>) -> Result<Response, String> {
-        let mut client = Client::builder()
+        let mut client = grey_api::web::client_without_roots()
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
-            .tls_built_in_root_certs(false)
             .http1_only()
             .user_agent(AGENT)
             .connect_timeout(self.connect_timeout);
         if url.scheme() == "https" {
-            client = client.use_preconfigured_tls(ClientConfig::clone(&*self.roots.tls()?));
+            client = client.tls_backend_preconfigured(ClientConfig::clone(&*self.roots.tls()?));
         }
         let is_proxied = matches!(route, Route::Proxy(_));
         let client = match route {
@@ -189,10 +187,9 @@ impl Roots {
             return Ok(config.clone());
         }
         let mut store = RootCertStore::empty();
-        // Machines have roots that no program can read, beside enough others.
-        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        store.add_parsable_certificates(grey_api::web::machine_roots());
         let has_roots = !store.is_empty();
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let builder = ClientConfig::builder_with_provider(Arc::new(grey_api::web::cryptography()));
         let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
         let mut config = builder.with_root_certificates(store).with_no_client_auth();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -383,7 +380,9 @@ mod tests {
         let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
         let params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
         let chain = vec![params.self_signed(&key).unwrap().der().clone()];
-        let config = rustls::ServerConfig::builder()
+        let config = rustls::ServerConfig::builder_with_provider(grey_api::web::cryptography().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
             .with_no_client_auth()
             .with_single_cert(chain, key.serialize_der().try_into().unwrap())
             .unwrap();

@@ -255,7 +255,7 @@ impl Authority {
             not_after_ms: self.not_after_ms(),
         };
         // Serialising to memory fails only for types without a known length, and this has none of those.
-        Zeroizing::new(postcard::to_allocvec(&encoded).unwrap_or_default())
+        Zeroizing::new(postcard::to_vec(&encoded).unwrap_or_default())
     }
 
     /// Reads what [`Authority::encode`] wrote; it must be of this cluster.

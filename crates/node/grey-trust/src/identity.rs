@@ -47,7 +47,7 @@ impl TlsIdentity {
     pub fn encode(&self) -> Vec<u8> {
         let (chain, issued_ms, expires_ms) = (self.chain.clone(), self.issued_ms, self.expires_ms);
         // Serialising to memory fails only for types without a known length, and this has none of those.
-        postcard::to_allocvec(&Encoded { version: VERSION, chain, issued_ms, expires_ms }).unwrap_or_default()
+        postcard::to_vec(&Encoded { version: VERSION, chain, issued_ms, expires_ms }).unwrap_or_default()
     }
 
     /// Reads what [`TlsIdentity::encode`] wrote.

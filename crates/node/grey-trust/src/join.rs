@@ -144,7 +144,7 @@ impl JoinMessage {
     /// The message's bytes.
     pub fn encode(&self) -> Vec<u8> {
         // Serialising to memory fails only for types without a known length, and messages have none of those.
-        postcard::to_allocvec(self).unwrap_or_default()
+        postcard::to_vec(self).unwrap_or_default()
     }
 
     /// Reads a message of at most [`MESSAGE_BYTES`]; every byte must be used.
@@ -214,7 +214,7 @@ pub fn verify_claim(
             key.verify(&signed(binding, measurement, version), signature)
                 .map_err(|_| RejectCode::NotBound)?;
             // Serialising to memory fails only for types without a known length, and evidence has none of those.
-            let encoded = postcard::to_allocvec(evidence).unwrap_or_default();
+            let encoded = postcard::to_vec(evidence).unwrap_or_default();
             Ok(Digest::of(&encoded))
         }
     }

@@ -3,7 +3,7 @@
 use grey_proof::{Digest, SigningKey};
 use pkcs8::der::Encode;
 use pkcs8::der::asn1::OctetStringRef;
-use pkcs8::{AlgorithmIdentifierRef, ObjectIdentifier, PrivateKeyInfo, SubjectPublicKeyInfoRef};
+use pkcs8::{AlgorithmIdentifierRef, ObjectIdentifier, PrivateKeyInfoRef, SubjectPublicKeyInfoRef};
 use rcgen::{PKCS_ED25519, PublicKeyData, SignatureAlgorithm, SubjectPublicKeyInfo};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use zeroize::Zeroizing;
@@ -73,7 +73,7 @@ pub(crate) fn ed25519_of(spki: &[u8]) -> Option<[u8; 32]> {
 pub(crate) fn private_key(seed: &[u8; 32]) -> pkcs8::der::Result<PrivatePkcs8KeyDer<'static>> {
     // The key is an octet string inside another one (RFC 8410, section 7).
     let inner = Zeroizing::new(OctetStringRef::new(seed)?.to_der()?);
-    Ok(PrivateKeyInfo::new(ED25519, &inner).to_der()?.into())
+    Ok(PrivateKeyInfoRef::new(ED25519, OctetStringRef::new(&inner)?).to_der()?.into())
 }
 
 /// The SubjectPublicKeyInfo in a certificate.

@@ -45,7 +45,7 @@ impl P256Key {
             p256::ecdsa::SigningKey::from_slice(derived.as_slice()).ok()
         });
         let key = keys.next().ok_or(TrustError::Unreadable("key"))?;
-        let public = key.verifying_key().to_encoded_point(false).as_bytes().to_vec();
+        let public = key.verifying_key().to_sec1_point(false).as_bytes().to_vec();
         Ok(P256Key { key, public })
     }
 }

@@ -102,6 +102,7 @@ impl Trust {
     }
 }
 
+#[expect(deprecated, reason = "the provider with post-quantum key exchange needs a large library in C")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
@@ -115,7 +116,7 @@ struct Verifier {
 
 impl Verifier {
     fn new(trust: &Trust) -> Arc<Verifier> {
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = provider().signature_verification_algorithms;
         Arc::new(Verifier { trust: trust.clone(), algorithms })
     }
 }

@@ -64,7 +64,7 @@ pub fn decode_digest(bytes: &[u8]) -> Result<Digest, WireError> {
 
 fn encode<T: Serialize>(value: &T) -> Bytes {
     // Serialising to memory fails only for types without a known length, and messages have none of those.
-    postcard::to_allocvec(value).unwrap_or_default().into()
+    postcard::to_vec(value).unwrap_or_default().into()
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, WireError> {

@@ -146,7 +146,7 @@ impl RemoteLogs {
         let awaited = matches!(list, Content::Blob(_)).then(|| Arc::new((*worker, list.digest())));
         self.checks().extend(awaited.as_ref().map(Arc::downgrade));
         let (reply, answer) = oneshot::channel();
-        let asked = [postcard::to_allocvec(list).ok()?, reader.encode().ok()?].concat();
+        let asked = [postcard::to_vec(list).ok()?, reader.encode().ok()?].concat();
         questions.send(Asked::Check(asked.into(), reply)).await.ok()?;
         let reason = answer.await.ok()?.error;
         Some((!reason.is_empty()).then(|| reason.chars().take(limits::MESSAGE_BYTES).collect()))

@@ -235,9 +235,9 @@ fn write_rows(
         }
         facts.rows = rows.len().map_err(wrong)?;
         // Serialising to memory fails only for types without a known length, of which there are none here.
-        let mut bytes = postcard::to_allocvec(&facts).unwrap_or_default();
+        let mut bytes = postcard::to_vec(&facts).unwrap_or_default();
         if facts.audit != AuditPosition::default() {
-            bytes.extend(postcard::to_allocvec(&facts.audit).unwrap_or_default());
+            bytes.extend(postcard::to_vec(&facts.audit).unwrap_or_default());
         }
         let mut table = transaction.open_table(FACTS).map_err(wrong)?;
         table.insert(FACTS_KEY, sealed(FACTS_KEY.as_bytes(), &bytes).as_slice()).map_err(wrong)?;
@@ -294,7 +294,7 @@ impl FrozenRows {
         contained(STATE_FILE, || {
             let table = self.transaction.open_table(ROWS).map_err(wrong)?;
             let behind = (Bound::Excluded(after), Bound::Unbounded);
-            for found in table.range::<&[u8]>(behind).map_err(wrong)? {
+            for found in table.range(behind).map_err(wrong)? {
                 let (key, value) = found.map_err(wrong)?;
                 row(key.value(), &unsealed(STATE_FILE, key.value(), value.value())?)?;
             }

@@ -196,7 +196,7 @@ impl Segment {
         let place = begins + positions.start * INDEX_ENTRY_BYTES;
         let mut bytes = vec![0; positions.count() * INDEX_ENTRY_BYTES as usize];
         self.medium.read_at(place, &mut bytes).map_err(|_| self.damaged(place, "its index is cut short"))?;
-        let parsed = bytes.chunks_exact(INDEX_ENTRY_BYTES as usize).map(|entry| {
+        let parsed = bytes.as_chunks::<{ INDEX_ENTRY_BYTES as usize }>().0.iter().map(|entry| {
             let (key, offset) = RecordKey::split(entry)?;
             Some((key, u64::from_le_bytes(offset.try_into().ok()?)))
         });
@@ -216,7 +216,9 @@ impl Segment {
                 .map_err(|_| self.damaged(place, "its index is cut short"))?;
             checksum = crc32c::crc32c_append(checksum, &bytes);
             let keys = bytes
-                .chunks_exact(INDEX_ENTRY_BYTES as usize)
+                .as_chunks::<{ INDEX_ENTRY_BYTES as usize }>()
+                .0
+                .iter()
                 .filter_map(|entry| entry.first_chunk::<KEY_BYTES>().and_then(RecordKey::from_bytes));
             for key in keys {
                 let span = spans.entry(key.kind).or_insert((key, key));

@@ -104,7 +104,7 @@ impl Incoming {
             {
                 transaction.open_table(ROWS).map_err(wrong)?;
                 // Serialising to memory fails only for types without a known length, of which there are none here.
-                let origin = postcard::to_allocvec(&origin).unwrap_or_default();
+                let origin = postcard::to_vec(&origin).unwrap_or_default();
                 let mut table = transaction.open_table(ORIGIN).map_err(wrong)?;
                 let sealed = sealed(ORIGIN_KEY.as_bytes(), &origin);
                 table.insert(ORIGIN_KEY, sealed.as_slice()).map_err(wrong)?;

@@ -54,7 +54,7 @@ impl LogFacts {
             last_index: self.last_index,
         };
         // Serialising to memory fails only for types without a known length, of which there are none here.
-        sealed(FACTS_KEY.as_bytes(), &postcard::to_allocvec(&row).unwrap_or_default())
+        sealed(FACTS_KEY.as_bytes(), &postcard::to_vec(&row).unwrap_or_default())
     }
 
     fn decode(bytes: &[u8]) -> Result<LogFacts, StoreError> {

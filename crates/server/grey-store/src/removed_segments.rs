@@ -82,8 +82,8 @@ impl RemovedSegments {
             history_ms: u64::from_le_bytes(*history),
         };
         let mut segments = BTreeSet::new();
-        let pairs = rest.chunks_exact(8);
-        if !pairs.remainder().is_empty() {
+        let (pairs, remainder) = rest.as_chunks::<8>();
+        if !remainder.is_empty() {
             return None;
         }
         for pair in pairs {

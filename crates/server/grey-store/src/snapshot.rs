@@ -229,7 +229,7 @@ impl<W: Write> SnapshotWriter<W> {
 
     fn facts(&mut self, facts: &SnapshotFacts) -> Result<(), StoreError> {
         // Serialising to memory fails only for types without a known length, of which there are none here.
-        self.part(FACTS, &[&postcard::to_allocvec(facts).unwrap_or_default()])
+        self.part(FACTS, &[&postcard::to_vec(facts).unwrap_or_default()])
     }
 
     fn rows(&mut self, frozen: &Frozen, after: &[u8]) -> Result<(), StoreError> {
@@ -431,7 +431,7 @@ impl Restoring {
                 }
             }
             SnapshotPart::Hashes(bytes) => {
-                let hashes = bytes.chunks_exact(32).filter_map(|hash| hash.try_into().ok().map(Digest));
+                let hashes = bytes.as_chunks::<32>().0.iter().copied().map(Digest);
                 self.side.tree.append(&hashes.collect::<Vec<Digest>>())?;
             }
             _ => return Ok(false),

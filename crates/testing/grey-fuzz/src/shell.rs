@@ -70,7 +70,7 @@ pub(crate) fn outbox_records(data: &[u8]) {
 
 /// A record in the format of the outbox: its version, then runs.
 fn record(version: u8, runs: &[ReportedRun]) -> Vec<u8> {
-    postcard::to_allocvec(&(version, runs)).expect("a record is encoded")
+    postcard::to_vec(&(version, runs)).expect("a record is encoded")
 }
 
 fn run(first: u64, count: u32) -> ReportedRun {

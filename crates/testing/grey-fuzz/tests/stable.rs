@@ -37,7 +37,7 @@ fn hex(bytes: &[u8]) -> String {
 fn unhex(text: &str) -> Vec<u8> {
     let digits: Vec<u32> =
         text.chars().map(|digit| digit.to_digit(16).expect("hexadecimal digits")).collect();
-    digits.chunks_exact(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect()
+    digits.as_chunks::<2>().0.iter().map(|pair| (pair[0] << 4 | pair[1]) as u8).collect()
 }
 
 fn tried(target: &Target, input: &[u8], origin: &str) {

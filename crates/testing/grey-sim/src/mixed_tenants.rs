@@ -162,7 +162,7 @@ impl MixedTenants {
                 .into_iter()
                 // The stored content of a live job stays charged, so a job can fill its tenant's quota and wait for itself.
                 .map(|(limited, most)| {
-                    (limited.clone(), Some(most).filter(|_| !calm || limited != QuotaResource::Storage))
+                    (limited.clone(), (!calm || limited != QuotaResource::Storage).then_some(most))
                 })
                 .filter(|(limited, most)| present(limited) != *most)
                 .collect();

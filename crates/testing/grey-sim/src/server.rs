@@ -670,7 +670,7 @@ impl Server {
                         match effect {
                             Effect::History(HistoryRecord::Report(record)) => {
                                 let key = RecordKey { kind: REPORTS, key: record.position, subkey: 0 };
-                                records.push((key, postcard::to_allocvec(&record).unwrap_or_default()));
+                                records.push((key, postcard::to_vec(&record).unwrap_or_default()));
                             }
                             Effect::History(HistoryRecord::Audit(leaf)) => {
                                 // Reports and audit records share the positions of the log.

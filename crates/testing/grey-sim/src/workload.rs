@@ -286,7 +286,7 @@ impl Client {
             return Wish::CancelForeign(Cancel { tenant, target: Target::Job(*job), wall_ms });
         }
         let (group, feasible) = plan.mixed.job(number, chance, self.largest_millicores);
-        let encoded = postcard::to_allocvec(&group).unwrap_or_default();
+        let encoded = postcard::to_vec(&group).unwrap_or_default();
         let key =
             IdempotencyKey { key: format!("client-{}-{operation}", self.number), body: Digest::of(&encoded) };
         let submitter = format!("client-{}", self.number);
@@ -381,7 +381,7 @@ impl Client {
         if is_quick && feasible {
             (groups, flow) = (quick(groups, &mut own), FlowSubmission::default());
         }
-        let encoded = postcard::to_allocvec(&(&groups, &flow)).unwrap_or_default();
+        let encoded = postcard::to_vec(&(&groups, &flow)).unwrap_or_default();
         let key =
             IdempotencyKey { key: format!("client-{}-{operation}", self.number), body: Digest::of(&encoded) };
         Wish::Submit {

@@ -127,8 +127,7 @@ impl Half {
     }
 
     pub(super) fn send(&mut self, message: &Message) -> io::Result<()> {
-        let (mut bytes, nonce) =
-            (postcard::to_allocvec(message).map_err(io::Error::other)?, self.next_nonce());
+        let (mut bytes, nonce) = (postcard::to_vec(message).map_err(io::Error::other)?, self.next_nonce());
         self.key
             .seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes)
             .map_err(|_| io::ErrorKind::InvalidInput)?;

@@ -213,9 +213,8 @@ impl Row {
 
     /// Its end, or else the end of its time limit.
     pub(crate) fn ends_at_ms(&self) -> Option<u64> {
-        self.ended_at_ms().or_else(|| {
-            Some(self.started_at_ms? + self.job.minutes * 60_000).filter(|_| self.job.minutes > 0)
-        })
+        self.ended_at_ms()
+            .or_else(|| (self.job.minutes > 0).then_some(self.started_at_ms? + self.job.minutes * 60_000))
     }
 
     /// The time limit without `used_ms`, in a form of durations.

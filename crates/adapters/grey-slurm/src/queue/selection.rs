@@ -193,7 +193,7 @@ impl Selection {
     /// The selected rows of other tenants, if the operator lets everybody see them.
     pub(crate) fn rows_of_others(&self, cluster: &Cluster) -> Result<Vec<Row>> {
         let mut rows = Vec::new();
-        let mut from = Some("j0".to_owned()).filter(|_| self.names.is_empty() && self.accounts.is_empty());
+        let mut from = (self.names.is_empty() && self.accounts.is_empty()).then(|| "j0".to_owned());
         while let Some(first) = from.take() {
             let call = calls::get_queue().others(true).from(first.as_str());
             let Some(page) = cluster.block_on(cluster.find(call))? else { break };

@@ -243,7 +243,7 @@ struct Web<'a> {
 
 impl<'a> Web<'a> {
     fn new(settings: &ToolSettings, credentials: &'a Credentials) -> Result<Self, Failure> {
-        let mut client = reqwest::Client::builder()
+        let mut client = grey_api::web::client()
             .user_agent(concat!("grey/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(SILENCE_TIMEOUT)
             .read_timeout(SILENCE_TIMEOUT);
@@ -251,7 +251,7 @@ impl<'a> Web<'a> {
             settings.variables.get("SSL_CERT_FILE").and_then(|file| std::fs::read(file).ok())
         {
             let roots = reqwest::Certificate::from_pem_bundle(&bundle)?;
-            client = roots.into_iter().fold(client, reqwest::ClientBuilder::add_root_certificate);
+            client = client.tls_certs_merge(roots);
         }
         if let Some(proxy) =
             ["HTTPS_PROXY", "ALL_PROXY"].iter().find_map(|name| credentials.proxies.get(*name))

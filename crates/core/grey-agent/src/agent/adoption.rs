@@ -70,18 +70,18 @@ pub(crate) fn record(
         stage: context.stage.as_deref(),
     };
     // Serialising to memory fails only for types without a known length, and this has none of those.
-    let mut bytes = postcard::to_allocvec(&kept).unwrap_or_default();
+    let mut bytes = postcard::to_vec(&kept).unwrap_or_default();
     // A worker of an earlier version ignores bytes after the record.
     if !context.spec.options.is_empty() || manifest.is_some() {
-        bytes.extend(postcard::to_allocvec(&context.spec.options).unwrap_or_default());
+        bytes.extend(postcard::to_vec(&context.spec.options).unwrap_or_default());
     }
-    bytes.extend(manifest.and_then(|manifest| postcard::to_allocvec(manifest).ok()).unwrap_or_default());
+    bytes.extend(manifest.and_then(|manifest| postcard::to_vec(manifest).ok()).unwrap_or_default());
     bytes
 }
 
 /// Adds its item to the record of an attempt with a manifest. The next worker needs it for the placeholders of outputs.
 pub(crate) fn add_item(record: &mut Vec<u8>, item: &str) {
-    record.extend(postcard::to_allocvec(item).unwrap_or_default());
+    record.extend(postcard::to_vec(item).unwrap_or_default());
 }
 
 /// Reads a record; `None` if it has another version, or if its execution does not match its digest.

@@ -76,10 +76,11 @@ macro_rules! declare_commands {
                 }
             }
 
-            /// The declared kind, and `header` followed by the body. `None` for a command that is not declared.
-            fn encode_declared(&self, header: Vec<u8>) -> Option<(u16, postcard::Result<Vec<u8>>)> {
+            /// Appends the body to `bytes`. Returns the declared kind, and whether the body could be encoded. `None` for a
+            /// command that is not declared.
+            fn encode_declared(&self, bytes: &mut Vec<u8>) -> Option<(u16, bool)> {
                 match self {
-                    $(Command::$name(body) => Some(($kind, postcard::to_extend(body, header))),)+
+                    $(Command::$name(body) => Some(($kind, postcard::to_extend(body, bytes).is_ok())),)+
                     Command::Requested(_) | Command::Tick => None,
                 }
             }

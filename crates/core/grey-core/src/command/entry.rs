@@ -90,31 +90,33 @@ impl Entry {
     /// Encodes the entry. Fails only when a submission would exceed [`limits::SUBMISSION_BYTES`], or any other entry
     /// [`limits::ENTRY_BYTES`].
     pub fn encode(&self) -> Result<Vec<u8>, EntryError> {
-        let mut header = Vec::with_capacity(256);
-        header.extend_from_slice(&self.command.feature_level().to_le_bytes());
-        header.extend_from_slice(&[0; 2]);
-        header.extend_from_slice(&self.time_ms.to_le_bytes());
-        let (kind, bytes) = match &self.command {
+        let mut bytes = Vec::with_capacity(256);
+        bytes.extend_from_slice(&self.command.feature_level().to_le_bytes());
+        bytes.extend_from_slice(&[0; 2]);
+        bytes.extend_from_slice(&self.time_ms.to_le_bytes());
+        let (kind, is_encoded) = match &self.command {
             Command::Submit(body) if body.within_quota => {
-                with_body(header, KIND_SUBMIT_WITHIN_QUOTA, &(body, body.listed_options()))
+                with_body(&mut bytes, KIND_SUBMIT_WITHIN_QUOTA, &(body, body.listed_options()))
             }
             Command::Submit(body) if body.groups.iter().any(|group| !group.spec.options.is_empty()) => {
-                with_body(header, KIND_SUBMIT_OPTIONS, &(body, body.listed_options()))
+                with_body(&mut bytes, KIND_SUBMIT_OPTIONS, &(body, body.listed_options()))
             }
             Command::RegisterWorker(body) if !body.abilities.is_empty() => {
-                with_body(header, KIND_REGISTER_WORKER_OPTIONS, &(body, &body.abilities))
+                with_body(&mut bytes, KIND_REGISTER_WORKER_OPTIONS, &(body, &body.abilities))
             }
             Command::Report(body) if body.version() == StatementVersion::V2 => {
-                with_body(header, KIND_REPORT_V2, &body.as_version_2())
+                with_body(&mut bytes, KIND_REPORT_V2, &body.as_version_2())
             }
             Command::Requested(body) => {
                 let command = Entry { time_ms: 0, command: body.command.clone() }.encode()?;
-                with_body(header, KIND_REQUESTED, &(&body.requester, command))
+                with_body(&mut bytes, KIND_REQUESTED, &(&body.requester, command))
             }
-            Command::Tick => (KIND_TICK, Ok(header)),
-            declared => declared.encode_declared(header).ok_or(EntryError::Malformed { kind: 0 })?,
+            Command::Tick => (KIND_TICK, true),
+            declared => declared.encode_declared(&mut bytes).ok_or(EntryError::Malformed { kind: 0 })?,
         };
-        let mut bytes = bytes.map_err(|_| EntryError::Malformed { kind })?;
+        if !is_encoded {
+            return Err(EntryError::Malformed { kind });
+        }
         if let Some(place) = bytes.get_mut(2..4) {
             place.copy_from_slice(&kind.to_le_bytes());
         }
@@ -171,8 +173,9 @@ impl Entry {
     }
 }
 
-fn with_body(header: Vec<u8>, kind: u16, body: &impl Serialize) -> (u16, postcard::Result<Vec<u8>>) {
-    (kind, postcard::to_extend(body, header))
+/// Appends a body. Returns its kind, and whether it could be encoded.
+fn with_body(bytes: &mut Vec<u8>, kind: u16, body: &impl Serialize) -> (u16, bool) {
+    (kind, postcard::to_extend(body, bytes).is_ok())
 }
 
 /// `None` if the body is malformed.

@@ -207,12 +207,13 @@ impl JobInputs {
     }
 }
 
-/// The largest input of a task, if it is large. Its index stands for a directory.
+/// The largest input of a task, if it is large. Its index stands for a directory, or for a layer in parts.
 fn largest_input(spec: &TaskSpec) -> Option<Digest> {
     let directories = spec.options.directories.iter().flatten().map(|directory| &directory.content);
     let directories = directories.map(|content| (content.size_bytes, content.index.digest));
-    let (size_bytes, digest) =
-        spec.blobs().map(|blob| (blob.size_bytes, blob.digest)).chain(directories).max()?;
+    let parts = spec.options.environment_parts.zip(spec.index_of_parts().map(|index| index.digest));
+    let blobs = spec.blobs().map(|blob| (blob.size_bytes, blob.digest));
+    let (size_bytes, digest) = blobs.chain(directories).chain(parts).max()?;
     (size_bytes >= LARGE_BYTES).then_some(digest)
 }
 

@@ -45,28 +45,43 @@ macro_rules! numbered {
 
 numbered!(
     /// A job: the tasks of one submission. Written `j17`.
-    JobId, u64, "j", "a job id such as j17"
+    JobId,
+    u64,
+    "j",
+    "a job id such as j17"
 );
 
 numbered!(
     /// A task. Ids are sequential, so the tasks of a job are one range. Written `t42`.
-    TaskId, u64, "t", "a task id such as t42"
+    TaskId,
+    u64,
+    "t",
+    "a task id such as t42"
 );
 
 numbered!(
     /// A tenant's number. Written `n1`; users see the tenant's name.
-    TenantId, u32, "n", "a tenant number such as n1"
+    TenantId,
+    u32,
+    "n",
+    "a tenant number such as n1"
 );
 
 numbered!(
     /// A worker's number, which its first registration assigns. Written `w3`.
-    WorkerId, u32, "w", "a worker id such as w3"
+    WorkerId,
+    u32,
+    "w",
+    "a worker id such as w3"
 );
 
 numbered!(
     /// A task's fencing number. It increases by 1 at every assignment and is never reset. 0 means never assigned.
     /// Written `e1`.
-    Epoch, u32, "e", "an epoch such as e1"
+    Epoch,
+    u32,
+    "e",
+    "an epoch such as e1"
 );
 
 impl Epoch {

@@ -199,9 +199,9 @@ mod tests {
                     }
                 }
                 prop_assert_eq!(set.count(), model.len() as u64);
-                let bytes = postcard::to_allocvec(&set).unwrap();
+                let bytes = postcard::to_vec(&set).unwrap();
                 let ranges = set.ranges().to_vec();
-                prop_assert_eq!(&bytes, &postcard::to_allocvec(&ranges).unwrap(), "kept as its ranges");
+                prop_assert_eq!(&bytes, &postcard::to_vec(&ranges).unwrap(), "kept as its ranges");
                 prop_assert_eq!(&postcard::from_bytes::<RangeSet>(&bytes).unwrap(), &set);
                 prop_assert_eq!(set.first().map(|task| task.0), model.first().copied());
                 for task in 0..230 {

@@ -85,7 +85,7 @@ macro_rules! tagged_fields {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 let mut items: Vec<(u16, serde_bytes::ByteBuf)> = Vec::new();
                 $(if let Some(value) = &self.$field {
-                    items.push(($tag, postcard::to_allocvec(value).map_err(serde::ser::Error::custom)?.into()));
+                    items.push(($tag, postcard::to_vec(value).map_err(serde::ser::Error::custom)?.into()));
                 })+
                 items.sort_unstable_by_key(|(tag, _)| *tag);
                 serde::Serialize::serialize(&items, serializer)
@@ -199,7 +199,7 @@ mod tests {
             (row(Some(5), None), &[7, 1, 1, 1, 5], 35),
             (row(Some(5), Some("a")), &[7, 2, 1, 1, 5, 2, 2, 1, b'a'], 36),
         ] {
-            assert_eq!(postcard::to_allocvec(&row).unwrap(), bytes);
+            assert_eq!(postcard::to_vec(&row).unwrap(), bytes);
             assert_eq!(<Row>::tail_level(&row), level);
             assert_eq!(decode_whole(bytes), Some(row));
         }
@@ -227,7 +227,7 @@ mod tests {
     fn tail_of_any_length_reads_back() {
         for length in [0, 1, 127, 128, 129, 20_000] {
             let tags = Tags(Abilities::of_numbers((0..length).collect()));
-            assert_eq!(decode_whole(&postcard::to_allocvec(&tags).unwrap()), Some(tags));
+            assert_eq!(decode_whole(&postcard::to_vec(&tags).unwrap()), Some(tags));
         }
     }
 }

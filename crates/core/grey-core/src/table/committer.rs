@@ -5,27 +5,6 @@ use serde::Serialize;
 
 use super::row_key::RowKey;
 
-/// Appends encoded data to a buffer.
-struct Sink<'a>(&'a mut Vec<u8>);
-
-impl postcard::ser_flavors::Flavor for Sink<'_> {
-    type Output = ();
-
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
-        self.0.push(byte);
-        Ok(())
-    }
-
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    fn finalize(self) -> postcard::Result<()> {
-        Ok(())
-    }
-}
-
 /// Bytes of changes that are gathered before they are hashed.
 const HASHED_BYTES: usize = 4_096;
 
@@ -69,7 +48,7 @@ impl Committer {
 
     pub(crate) fn value<V: Serialize>(&mut self, value: Option<&V>) {
         self.field(|fields| {
-            let encoded = value.map(|value| postcard::serialize_with_flavor(value, Sink(fields)));
+            let encoded = value.map(|value| postcard::to_extend(value, fields));
             // As in `encode`, every type of a row can be encoded.
             debug_assert!(encoded.is_none_or(|encoded| encoded.is_ok()));
         });

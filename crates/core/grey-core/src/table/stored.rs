@@ -20,7 +20,7 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + Sync + 'static> Row for T 
 
 pub(crate) fn encode_row<V: Serialize>(value: &V) -> Vec<u8> {
     // Serialising to memory fails only for types without a known length, and rows have none.
-    postcard::to_allocvec(value).unwrap_or_default()
+    postcard::to_vec(value).unwrap_or_default()
 }
 
 /// Rows by key. `None` deletes a row.

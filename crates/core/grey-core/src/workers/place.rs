@@ -64,7 +64,7 @@ impl Transaction<'_> {
     /// The group that contains all of these tasks.
     fn owner_of(&self, tasks: TaskRange) -> Result<Option<Owner>, Stop> {
         let group = match self.rows.live.get(&tasks.first) {
-            Some(live) => Some(live.group).filter(|_| tasks.count == 1),
+            Some(live) => (tasks.count == 1).then_some(live.group),
             // A plan follows the submissions that it places, so the group is in the base state and not only in this entry.
             None => self.rows.base.group_of(tasks.first).map(|(first, _)| first),
         };

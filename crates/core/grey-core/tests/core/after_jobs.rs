@@ -191,10 +191,7 @@ fn published_bytes_stay_the_same() {
     let mut state = with_first();
     let mut options = after(&[(1, false, None), (300, true, Some(false))], 1).groups.remove(0).spec.options;
     options.unmet_job = Some(JobId(9));
-    assert_eq!(
-        hex(&postcard::to_allocvec(&options).unwrap()),
-        "020f0902010000ac0201010010 0109".replace(' ', "")
-    );
+    assert_eq!(hex(&postcard::to_vec(&options).unwrap()), "020f0902010000ac0201010010 0109".replace(' ', ""));
     ask(&mut state, after(&[(1, true, None)], 1)).unwrap();
     let rows: std::collections::BTreeMap<_, _> = state.all_rows().into_iter().collect();
     assert_eq!(hex(&rows[&vec![52, 0, 0, 0, 0, 0, 0, 0, 2]]), "01010100");

@@ -185,7 +185,7 @@ fn requested_command_encoding_is_stable_and_does_not_nest() {
     // An entry with a requester cannot contain another one, nor a command that leaves no record.
     let nested = |inner: &[u8]| {
         let mut bytes = bytes[..12].to_vec();
-        bytes.extend(postcard::to_allocvec(&(&short, inner)).unwrap());
+        bytes.extend(postcard::to_vec(&(&short, inner)).unwrap());
         Entry::decode(&bytes).unwrap_err()
     };
     assert_eq!(nested(&bytes), EntryError::Malformed { kind: 36 });

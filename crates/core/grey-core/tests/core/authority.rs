@@ -206,7 +206,7 @@ fn load_rejects_inconsistent_issuing_key_rows() {
     let mut earlier = whole.clone();
     let mut meta: Meta = postcard::from_bytes(&earlier[&vec![1]]).unwrap();
     meta.feature_level = OLDEST_FEATURE_LEVEL;
-    earlier.insert(vec![1], postcard::to_allocvec(&meta).unwrap());
+    earlier.insert(vec![1], postcard::to_vec(&meta).unwrap());
     let said = load(&earlier).err().unwrap().to_string();
     assert!(said.contains("later feature level"), "{said}");
     let mut elsewhere = whole;

@@ -582,7 +582,7 @@ fn changed<T: Serialize + DeserializeOwned>(rows: &mut Rows, kind: u8, change: i
     let mut row: T = postcard::from_bytes(&value[1..]).unwrap();
     change(&mut row);
     value.truncate(1);
-    value.extend(postcard::to_allocvec(&row).unwrap());
+    value.extend(postcard::to_vec(&row).unwrap());
 }
 
 /// Moves the first row of a kind to another digest.

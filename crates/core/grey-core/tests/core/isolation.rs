@@ -150,7 +150,7 @@ fn full_isolation_has_its_feature_level_and_needs_limits() {
     assert_eq!(level(Command::Submit(submit(vec![(wanted.clone(), 1)]))), 17);
     // The option has no content: its tag 5 and 0 bytes.
     let alone = TaskOptions { full_isolation: Some(()), ..TaskOptions::default() };
-    assert_eq!(postcard::to_allocvec(&alone).unwrap(), [1, 5, 0]);
+    assert_eq!(postcard::to_vec(&alone).unwrap(), [1, 5, 0]);
     wanted.options = alone.into();
     let (mut state, _) = founded_at_newest();
     let answer = applied(&mut state, Command::Submit(submit(vec![(wanted, 1)]))).answer;
@@ -162,7 +162,7 @@ fn published_forms_of_limits_and_settings_stay() {
     let options = capped(CAPS).options;
     let caps = [1, 0xf4, 3, 1, 0x80, 0x80, 0x80, 0x20, 0, 1, 64, 0];
     let expected = [&[1, 2, caps.len() as u8][..], &caps].concat();
-    assert_eq!(postcard::to_allocvec(&options).unwrap(), expected);
+    assert_eq!(postcard::to_vec(&options).unwrap(), expected);
     let entry = encoded(set(Some(TENANT), Some(SandboxLevel::Limits)));
     assert_eq!(entry, [&[11, 0, 38, 0][..], &[0; 8], &[1, 2, 1, 3]].concat());
     let (mut state, _) = founded_at_newest();

@@ -156,7 +156,7 @@ fn load_error_names_newer_feature_level() {
     assert!(loaded(&rows).unwrap() == state);
     let mut meta: Meta = postcard::from_bytes(&rows[&vec![1]]).unwrap();
     meta.feature_level = NEWEST_FEATURE_LEVEL + 1;
-    rows.insert(vec![1], postcard::to_allocvec(&meta).unwrap());
+    rows.insert(vec![1], postcard::to_vec(&meta).unwrap());
     rows.insert(vec![200, 1], vec![1]);
     let error = loaded(&rows).err().unwrap();
     assert_eq!(error, LoadError::FeatureLevel { level: NEWEST_FEATURE_LEVEL + 1 });

@@ -92,7 +92,7 @@ fn published_form_of_directories_stays() {
     };
     let value = b"\x03one\x01\x04data\x01\x05/data\x01";
     let expected = [&[1, 8, value.len() as u8][..], value].concat();
-    assert_eq!(postcard::to_allocvec(&options).unwrap(), expected);
+    assert_eq!(postcard::to_vec(&options).unwrap(), expected);
     assert_eq!(options.feature_level(), 18);
     let entry =
         Entry { time_ms: 0, command: Command::Submit(submit(vec![(mounting(spec("a"), "data", true), 1)])) };
@@ -142,7 +142,7 @@ fn published_form_of_archives_stays() {
     let options =
         TaskOptions { limits: None, full_isolation: None, ..TaskOptions::clone(&with_tree("/e").options) };
     let expected = [&[1, 9, 38, 1, 2, b'/', b'e'][..], &[7; 32], &[0xac, 2]].concat();
-    assert_eq!(postcard::to_allocvec(&options).unwrap(), expected);
+    assert_eq!(postcard::to_vec(&options).unwrap(), expected);
     assert_eq!(options.feature_level(), 18);
 }
 

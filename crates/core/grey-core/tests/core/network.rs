@@ -129,7 +129,7 @@ fn published_forms_of_networks_stay() {
         assert_eq!(answer, Err(Rejection::FeatureLevel { needed: 18, in_force: 3 }));
     }
     // The options have no content: their tags and 0 bytes.
-    let bytes = |options: TaskOptions| postcard::to_allocvec(&options).unwrap();
+    let bytes = |options: TaskOptions| postcard::to_vec(&options).unwrap();
     assert_eq!(bytes(TaskOptions { internet: Some(()), ..TaskOptions::default() }), [1, 13, 0]);
     assert_eq!(bytes(TaskOptions { host_network: Some(()), ..TaskOptions::default() }), [1, 14, 0]);
     let entry = encoded(set(Some(TENANT), Some(TaskNetwork::Host)));

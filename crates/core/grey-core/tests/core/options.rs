@@ -144,7 +144,7 @@ fn unknown_or_misplaced_option_does_not_decode() {
     let with = |listed: &[u8]| {
         let mut bytes = encoded(Command::Submit(submit(vec![(patient("a"), 1)])));
         bytes.truncate(12);
-        bytes.extend(postcard::to_allocvec(&body).unwrap());
+        bytes.extend(postcard::to_vec(&body).unwrap());
         bytes.extend(listed);
         Entry::decode(&bytes)
     };
@@ -287,7 +287,7 @@ fn listed_options_round_trip_to_their_specs() {
     let mut specs = vec![spec("a"), patient("b"), spec("c"), patient("d")];
     let before = specs.clone();
     let listed = ListedOptions::of(specs.iter());
-    let bytes = postcard::to_allocvec(&listed).unwrap();
+    let bytes = postcard::to_vec(&listed).unwrap();
     specs.iter_mut().for_each(|spec| spec.options = SpecOptions::default());
     let read: ListedOptions = postcard::from_bytes(&bytes).unwrap();
     assert_eq!(read.put_into(specs.iter_mut()), Some(()));
@@ -317,7 +317,7 @@ fn stage_with_items_has_1_array_or_parts_of_it() {
     assert_eq!(checked([None, Some(70)]), None);
     assert_eq!(checked([Some(0), Some(grey_core::limits::ARRAY_TASKS - 4)]), None);
     assert_eq!(part(Some(70)).index_of(grey_core::TaskId(6), grey_core::TaskId(8)), 72);
-    assert_eq!(postcard::to_allocvec(&part(Some(70)).options).unwrap(), [1, 20, 3, 1, 0, 70]);
+    assert_eq!(postcard::to_vec(&part(Some(70)).options).unwrap(), [1, 20, 3, 1, 0, 70]);
     assert_eq!(part(Some(70)).options.feature_level(), 34);
 }
 
@@ -333,7 +333,7 @@ fn published_options_keep_their_form() {
         ]
     );
     assert_eq!(OPTIONS.required().iter().collect::<Vec<_>>(), [("stop_grace_ms", Ability::StopGrace)]);
-    assert_eq!(postcard::to_allocvec(&OPTIONS).unwrap(), [1, 1, 3, 0xb0, 0xea, 1]);
+    assert_eq!(postcard::to_vec(&OPTIONS).unwrap(), [1, 1, 3, 0xb0, 0xea, 1]);
     assert!(OPTIONS.feature_level() == 9 && 9 <= NEWEST_FEATURE_LEVEL);
     assert_eq!(TaskOptions::default().feature_level(), 3);
     let own = TaskOptions {
@@ -342,6 +342,6 @@ fn published_options_keep_their_form() {
         ..TaskOptions::default()
     };
     let nodes = [&[2, 3, 33, 1][..], &[7; 32]].concat();
-    assert_eq!(postcard::to_allocvec(&own).unwrap(), [&nodes[..], &[4, 1, 2]].concat());
+    assert_eq!(postcard::to_vec(&own).unwrap(), [&nodes[..], &[4, 1, 2]].concat());
     assert_eq!((own.feature_level(), own.required().iter().count()), (14, 0));
 }

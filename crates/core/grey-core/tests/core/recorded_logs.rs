@@ -28,7 +28,7 @@ struct Recorded {
 }
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).unwrap()
+    postcard::to_vec(value).unwrap()
 }
 
 fn encoded_record(record: &HistoryRecord) -> Vec<u8> {

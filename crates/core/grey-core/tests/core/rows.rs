@@ -41,7 +41,7 @@ fn changed<T: Serialize + DeserializeOwned>(rows: &mut Rows, table: u8, change: 
     let value = rows.iter_mut().find(|(key, _)| key[0] == table).unwrap().1;
     let mut row: T = postcard::from_bytes(value).unwrap();
     change(&mut row);
-    *value = postcard::to_allocvec(&row).unwrap();
+    *value = postcard::to_vec(&row).unwrap();
 }
 
 fn job_info(job: &mut Job, change: impl FnOnce(&mut JobInfo)) {
@@ -77,7 +77,7 @@ fn load_refuses_contradictory_rows_with_reason() {
                 let whole = group.pending.ranges()[0];
                 let one = TaskRange { first: whole.first, count: 1 };
                 let rest = TaskRange { first: TaskId(whole.first.0 + 1), count: whole.count - 1 };
-                let turned = postcard::to_allocvec(&vec![rest, one]).unwrap();
+                let turned = postcard::to_vec(&vec![rest, one]).unwrap();
                 group.pending = postcard::from_bytes::<RangeSet>(&turned).unwrap();
             });
         }),

@@ -343,7 +343,7 @@ fn published_bytes_stay_the_same() {
     assert_eq!(hex(&rows[&vec![51, 0, 0, 0, 0]]), format!("00{key}000128"));
     assert_eq!(hex(&rows[&vec![51, 0, 0, 0, 2, b'A']]), format!("01{sealed}"));
     let options = with(&["A"], &["b", "c"]).options;
-    assert_eq!(postcard::to_allocvec(&options).unwrap(), [&[1, 6, 8, 1, 1][..], b"A\x02\x01b\x01c"].concat());
+    assert_eq!(postcard::to_vec(&options).unwrap(), [&[1, 6, 8, 1, 1][..], b"A\x02\x01b\x01c"].concat());
     // A checkpoint has the same rows.
     let read = State::load(rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice()))).unwrap();
     assert!(read == state);

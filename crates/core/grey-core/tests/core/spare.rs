@@ -129,7 +129,7 @@ fn spare_encoding_is_stable_and_needs_its_feature_level() {
     assert!(load(&rows).unwrap() == state);
     let mut meta: Meta = postcard::from_bytes(&rows[&vec![1]]).unwrap();
     meta.feature_level = 8;
-    rows.insert(vec![1], postcard::to_allocvec(&meta).unwrap());
+    rows.insert(vec![1], postcard::to_vec(&meta).unwrap());
     let refused = load(&rows).err().unwrap();
     assert!(
         matches!(&refused, LoadError::Invariant(_)) && refused.to_string().contains("spare"),

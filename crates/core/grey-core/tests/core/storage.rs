@@ -141,6 +141,32 @@ fn task_goes_to_the_worker_with_its_large_input_unless_that_has_no_room() {
 }
 
 #[test]
+fn task_goes_to_the_worker_with_the_parts_of_its_environment() {
+    let (mut state, _) = founded_at_newest();
+    let add_worker = |state: &mut State, node| {
+        let Command::RegisterWorker(worker) = register(node, 1, 64, Vec::new()) else { panic!() };
+        let abilities = grey_core::Abilities::for_all_options();
+        let worker = grey_core::RegisterWorker { abilities, ..worker };
+        applied(state, Command::RegisterWorker(worker)).answer.unwrap();
+    };
+    add_worker(&mut state, 1);
+    let worker_of = |state: &mut State, cpu_millicores, mut spec: TaskSpec| {
+        spec.resources.cpu_millicores = cpu_millicores;
+        submitted(state, vec![(spec, 1)]).unwrap();
+        let worker = plan(state, 100).placements[0].worker;
+        place(state);
+        worker.0
+    };
+    let mut in_parts = spec("in parts");
+    in_parts.options.environment_layers = Some(vec![with_input("index", 7, 100).inputs[0].blob]);
+    in_parts.options.environment_parts = Some(64 * MIB);
+    assert_eq!(worker_of(&mut state, 250, in_parts.clone()), 1);
+    add_worker(&mut state, 2);
+    assert_eq!(worker_of(&mut state, 800, spec("other")), 2);
+    assert_eq!(worker_of(&mut state, 100, in_parts), 1);
+}
+
+#[test]
 fn tenant_is_charged_for_inputs_once_and_for_output_of_each_attempt() {
     let mut state = cluster();
     let groups =

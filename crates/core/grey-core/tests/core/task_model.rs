@@ -120,7 +120,7 @@ fn cases_with(digest: Digest, directory: DirectoryReference, part: ArrayPart, se
         absent_files = Some([text()].into()) => Hit, Keeps;
         output_directories = set => Hit, Keeps;
         keep_all = set => Hit, Keeps;
-        environment_parts = set => Hit, Keeps;
+        environment_parts = Some(1) => Hit, Keeps;
         directories = Some(vec![InputDirectory { path: text(), content: directory }]) => Miss, Keeps;
         trees = Some(vec![TaskTree { place: "/".to_owned(), blob: blob(1, 1) }]) => Miss, Keeps;
         environment_layers = Some(vec![blob(1, 1)]) => Miss, Keeps;
@@ -280,7 +280,7 @@ fn released_selection(spec: &TaskSpec) -> Digest {
         (Vec::<u16>::new(), secrets),
     );
     let mut hash = DigestBuilder::domain("grey/selection/v1");
-    hash.field(&postcard::to_allocvec(&selection).unwrap());
+    hash.field(&postcard::to_vec(&selection).unwrap());
     options.secret_env.iter().for_each(|id| hash.field(&id.0));
     hash.finish()
 }

@@ -187,7 +187,7 @@ fn published_bytes_stay_the_same() {
     let row = |job: u8| hex(&rows[&vec![56, 0, 0, 0, 0, 0, 0, 0, job]]);
     assert_eq!(row(1), "02016100030001");
     assert_eq!(row(2), format!("0201610103016200{}04{}04", "08687474703a2f2f61", "484f4f4b"));
-    let options = postcard::to_allocvec(&notifying("http://a", "HOOK").options).unwrap();
+    let options = postcard::to_vec(&notifying("http://a", "HOOK").options).unwrap();
     assert_eq!(hex(&options), format!("01120e08{}04484f4f4b", hex(b"http://a")));
     let read = State::load(rows.iter().map(|(key, value)| (key.as_slice(), value.as_slice()))).unwrap();
     assert!(read == state);

@@ -188,7 +188,7 @@ impl Model {
                 all.filter(move |one| one.0 == class).map(|one| one.1)
             };
             let own = |class: u8| if class == b'o' { (0, 0) } else { (1, 10) };
-            [b'h', b'e', b'o'].iter().fold((0, 0), |sum, class| {
+            b"heo".iter().fold((0, 0), |sum, class| {
                 let count = (of_class(*class).count() as u64).saturating_sub(own(*class).0);
                 let bytes = of_class(*class).sum::<u64>().saturating_sub(own(*class).1);
                 (sum.0 + count, sum.1 + bytes)

@@ -103,7 +103,7 @@ impl Trust {
         if roots.is_empty() {
             return Err(TrustError::Empty);
         }
-        let mut provider = rustls::crypto::ring::default_provider();
+        let mut provider = crate::web::cryptography();
         // A server that also has a certificate of its operator's shows that of the cluster only to clients which verify
         // no other signatures.
         if roots.roots.iter().all(is_of_cluster)

@@ -29,7 +29,7 @@ fn acceptor(root: &Root, name: &str) -> TlsAcceptor {
     let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
     let params = CertificateParams::new([name.to_owned()]).unwrap();
     let certificate = params.signed_by(&key, root).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(grey_api::web::cryptography());
     let config = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

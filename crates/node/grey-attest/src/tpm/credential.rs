@@ -1,11 +1,11 @@
 //! A secret that one security module can decrypt, and only while it holds a certain key. This is the command
 //! `TPM2_MakeCredential` (TPM 2.0 Library, part 1, section 24), computed without a module.
 
-use aes::cipher::{BlockEncrypt, Key, KeyInit};
+use aes::cipher::{BlockCipherEncrypt, Key, KeyInit};
 use aes::{Aes128, Aes256, Block};
 use p256::elliptic_curve::group::Group;
 use p256::elliptic_curve::ops::Reduce;
-use p256::elliptic_curve::sec1::{Coordinates, FromEncodedPoint, ModulusSize, ToEncodedPoint};
+use p256::elliptic_curve::sec1::{Coordinates, FromSec1Point, ModulusSize, ToSec1Point};
 use p256::elliptic_curve::{
     AffinePoint, CurveArithmetic, FieldBytes, FieldBytesSize, ProjectivePoint, PublicKey, Scalar,
 };
@@ -63,13 +63,13 @@ fn protect<C>(suite: &Suite, key: &PublicKey<C>, name: &Name, secret: &[u8], ran
 where
     C: CurveArithmetic,
     FieldBytesSize<C>: ModulusSize,
-    AffinePoint<C>: FromEncodedPoint<C> + ToEncodedPoint<C>,
-    Scalar<C>: Reduce<C::Uint, Bytes = FieldBytes<C>>,
+    AffinePoint<C>: FromSec1Point<C> + ToSec1Point<C>,
+    Scalar<C>: Reduce<FieldBytes<C>>,
 {
     // The hash has as many bits as the curve.
     let mut private = FieldBytes::<C>::default();
     private.iter_mut().zip(digest::digest(suite.hash, random).as_ref()).for_each(|(to, from)| *to = *from);
-    let private = Scalar::<C>::reduce_bytes(&private);
+    let private = Scalar::<C>::reduce(&private);
     let (sent_x, sent_y) = coordinates::<C>(ProjectivePoint::<C>::generator() * private);
     let (shared_x, _) = coordinates::<C>(key.to_projective() * private);
     let (own_x, _) = coordinates::<C>(key.to_projective());
@@ -95,11 +95,11 @@ fn coordinates<C>(point: ProjectivePoint<C>) -> (FieldBytes<C>, FieldBytes<C>)
 where
     C: CurveArithmetic,
     FieldBytesSize<C>: ModulusSize,
-    AffinePoint<C>: ToEncodedPoint<C>,
+    AffinePoint<C>: ToSec1Point<C>,
 {
     let point: AffinePoint<C> = point.into();
-    match point.to_encoded_point(false).coordinates() {
-        Coordinates::Uncompressed { x, y } => (x.clone(), y.clone()),
+    match point.to_sec1_point(false).coordinates() {
+        Coordinates::Uncompressed { x, y } => (*x, *y),
         // Only the point at infinity, which takes a private part of 0.
         _ => Default::default(),
     }
@@ -115,7 +115,10 @@ fn authenticate(suite: &Suite, key: &[u8], parts: &[&[u8]]) -> hmac::Tag {
 }
 
 /// Encrypts in CFB mode from a vector of zeros. The key has been derived for this one text.
-fn encrypt<A: BlockEncrypt<BlockSize = aes::cipher::consts::U16> + KeyInit>(derived: &[u8], text: &mut [u8]) {
+fn encrypt<A: BlockCipherEncrypt<BlockSize = aes::cipher::consts::U16> + KeyInit>(
+    derived: &[u8],
+    text: &mut [u8],
+) {
     let mut key = Key::<A>::default();
     key.iter_mut().zip(derived).for_each(|(to, from)| *to = *from);
     let cipher = A::new(&key);

@@ -1,6 +1,6 @@
 //! Endorsement keys. A manufacturer certifies the key of each module.
 
-use p256::elliptic_curve::sec1::ToEncodedPoint;
+use p256::elliptic_curve::sec1::ToSec1Point;
 use tpm2_protocol::data::{
     TpmAlgId, TpmEccCurve, TpmtPublic, TpmuPublicId, TpmuPublicParms, TpmuSymKeyBits, TpmuSymMode,
 };
@@ -69,8 +69,8 @@ impl EndorsementKey {
     /// The key as a certificate contains it.
     pub(super) fn subject_public_key_info(&self) -> Vec<u8> {
         match self {
-            EndorsementKey::P256(key) => [&P256_HEADER[..], key.to_encoded_point(false).as_bytes()].concat(),
-            EndorsementKey::P384(key) => [&P384_HEADER[..], key.to_encoded_point(false).as_bytes()].concat(),
+            EndorsementKey::P256(key) => [&P256_HEADER[..], key.to_sec1_point(false).as_bytes()].concat(),
+            EndorsementKey::P384(key) => [&P384_HEADER[..], key.to_sec1_point(false).as_bytes()].concat(),
         }
     }
 }

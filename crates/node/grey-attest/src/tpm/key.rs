@@ -1,7 +1,7 @@
 //! Attestation keys, which sign quotes.
 
 use grey_proof::Digest;
-use p256::elliptic_curve::sec1::{EncodedPoint, FromEncodedPoint, ModulusSize, ToEncodedPoint};
+use p256::elliptic_curve::sec1::{FromSec1Point, ModulusSize, Sec1Point, ToSec1Point};
 use p256::elliptic_curve::{AffinePoint, Curve, CurveArithmetic, FieldBytes, FieldBytesSize, PublicKey};
 use tpm2_protocol::data::{
     TpmAlgId, TpmEccCurve, TpmaObject, TpmsEccPoint, TpmtPublic, TpmuPublicId, TpmuPublicParms,
@@ -55,10 +55,10 @@ pub(super) fn public_key<C>(point: &TpmsEccPoint) -> Option<PublicKey<C>>
 where
     C: CurveArithmetic,
     FieldBytesSize<C>: ModulusSize,
-    AffinePoint<C>: FromEncodedPoint<C> + ToEncodedPoint<C>,
+    AffinePoint<C>: FromSec1Point<C> + ToSec1Point<C>,
 {
     let (x, y) = (coordinate::<C>(&point.x)?, coordinate::<C>(&point.y)?);
-    Option::from(PublicKey::from_encoded_point(&EncodedPoint::<C>::from_affine_coordinates(&x, &y, false)))
+    Option::from(PublicKey::from_sec1_point(&Sec1Point::<C>::from_affine_coordinates(&x, &y, false)))
 }
 
 /// A number with the curve's size. Modules may leave out leading zeros.

@@ -3,7 +3,7 @@
 use grey_core::Tier;
 use grey_proof::Digest;
 use p256::NistP256;
-use p256::elliptic_curve::sec1::ToEncodedPoint;
+use p256::elliptic_curve::sec1::ToSec1Point;
 use p256::elliptic_curve::subtle::ConstantTimeEq;
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use tpm2_protocol::data::{TpmAlgId, TpmsAttest, TpmsQuoteInfo, TpmtSignature, TpmuAttest, TpmuSignature};
@@ -76,7 +76,7 @@ fn verify_signature(open: &OpenOffer, evidence: &TpmEvidence) -> Result<(), Refu
     let numbers = coordinate::<NistP256>(&parts.signature_r)
         .zip(coordinate::<NistP256>(&parts.signature_s))
         .ok_or_else(|| Refusal::Malformed("the quote's signature has a number out of range".to_owned()))?;
-    let key = open.attestation.to_encoded_point(false);
+    let key = open.attestation.to_sec1_point(false);
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key.as_bytes())
         .verify(&evidence.attest, &[numbers.0, numbers.1].concat())
         .map_err(|_| Refusal::Signature("the attestation key did not sign the quote".to_owned()))

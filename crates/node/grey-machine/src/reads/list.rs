@@ -1,9 +1,11 @@
 //! The paths outside of its inputs on which a result depends.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::Path;
 
 use grey_proof::Digest;
+use postcard::SerializerError;
 use serde::{Deserialize, Serialize};
 
 use super::state::{Access, State, as_path};
@@ -83,13 +85,15 @@ pub struct ReadList(pub BTreeMap<Vec<u8>, Entry>);
 
 impl ReadList {
     /// The entries one after another. Each path has only the bytes after those that it shares with the previous one.
-    pub fn encode(&self) -> postcard::Result<Vec<u8>> {
+    pub fn encode(&self) -> Result<Vec<u8>, SerializerError<Infallible, Infallible>> {
+        let mut bytes = Vec::new();
         let mut previous: &[u8] = &[];
-        self.0.iter().try_fold(Vec::new(), |bytes, (path, entry)| {
+        for (path, entry) in &self.0 {
             let shared = previous.iter().zip(path).take_while(|(one, other)| one == other).count();
             previous = path;
-            postcard::to_extend(&(shared, path.split_at(shared).1, entry), bytes)
-        })
+            postcard::to_extend(&(shared, path.split_at(shared).1, entry), &mut bytes)?;
+        }
+        Ok(bytes)
     }
 
     /// `None` if the bytes are not a list, or `has_room` refuses a path. A small list can have many long paths.

@@ -1,6 +1,9 @@
 //! The user with whose rights a worker confirms a cache hit.
 
+use std::convert::Infallible;
+
 use grey_core::{RunAs, UnixUser};
+use postcard::{DeserializerError, SerializerError, UnexpectedEnd};
 
 /// The user as whom a task would read the machine's files.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,15 +19,15 @@ const TENANT_MARK: u8 = 0;
 
 impl Reader {
     /// Its form between nodes.
-    pub fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
+    pub fn encode(&self) -> Result<Vec<u8>, SerializerError<Infallible, Infallible>> {
         match self {
             Reader::Worker => Ok(Vec::new()),
-            Reader::Mapped(user) => postcard::to_allocvec(user),
-            Reader::Tenant(user) => postcard::to_allocvec(&(TENANT_MARK, user)),
+            Reader::Mapped(user) => postcard::to_vec(user),
+            Reader::Tenant(user) => postcard::to_vec(&(TENANT_MARK, user)),
         }
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Reader, postcard::Error> {
+    pub fn decode(bytes: &[u8]) -> Result<Reader, DeserializerError<UnexpectedEnd, Infallible>> {
         match bytes {
             [] => Ok(Reader::Worker),
             [TENANT_MARK, user @ ..] => postcard::from_bytes(user).map(Reader::Tenant),

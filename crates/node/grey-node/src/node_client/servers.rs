@@ -421,7 +421,10 @@ impl Servers {
     /// A client for servers with numbers from 1 on.
     pub fn of(clients: impl IntoIterator<Item = NodePlaneClient<Channel>>) -> Servers {
         use tokio_rustls::rustls::{ClientConfig, RootCertStore};
-        let nobody = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
+        let nobody = ClientConfig::builder_with_provider(grey_api::web::cryptography().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(RootCertStore::empty());
         let dialler = Dialler::new(std::sync::Arc::new(nobody.with_no_client_auth()));
         let clients: Vec<_> = (1..).zip(clients.into_iter().map(Dialled::of)).collect();
         let place =

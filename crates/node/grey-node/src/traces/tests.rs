@@ -143,10 +143,13 @@ async fn tls_collector() -> (String, String, tokio::task::JoinHandle<bool>) {
     let params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     let certificate = params.self_signed(&key).unwrap();
     let chain = vec![certificate.der().clone()];
-    let mut config = tokio_rustls::rustls::ServerConfig::builder()
-        .with_no_client_auth()
-        .with_single_cert(chain, key.serialize_der().try_into().unwrap())
-        .unwrap();
+    let mut config =
+        tokio_rustls::rustls::ServerConfig::builder_with_provider(grey_api::web::cryptography().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(chain, key.serialize_der().try_into().unwrap())
+            .unwrap();
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -140,6 +140,7 @@ fn ordinary_client_takes_no_worker_for_a_server() {
         let chain = fixture.authority.issue_tls(&request, &Digest::ZERO, role, &names, 5, now_ms()).unwrap();
         let mut roots = rustls::RootCertStore::empty();
         roots.add(chain[2].clone().into()).unwrap();
+        #[expect(deprecated, reason = "it stands for a client with the library's defaults")]
         let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         let identity = IdentityHandle::new(&TlsIdentity::new([20; 32], chain, now_ms())).unwrap();
         let server = server_config(&fixture.trust, &identity).unwrap();

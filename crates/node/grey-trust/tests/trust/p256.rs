@@ -50,6 +50,7 @@ fn accepted(
     shown.issue(authority, &addresses, now_ms()).unwrap();
     let server = client_plane_config(Arc::new(shown)).unwrap();
 
+    #[expect(deprecated, reason = "the product has the same provider")]
     let mut provider = rustls::crypto::ring::default_provider();
     let known = provider.signature_verification_algorithms;
     let mapping: Vec<_> = known.mapping.iter().filter(|(scheme, _)| verifies(*scheme)).copied().collect();

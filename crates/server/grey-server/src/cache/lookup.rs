@@ -364,7 +364,7 @@ impl<'a> Lookup<'a> {
             });
             match hit.zip(report) {
                 Some(((hit, _), report)) => {
-                    size_bytes += postcard::experimental::serialized_size(&hit).unwrap_or(ENTRY_BYTES);
+                    size_bytes += postcard::serialized_size(&hit).unwrap_or(ENTRY_BYTES);
                     checks.push((
                         one.task,
                         hit.stored(report.node, report.certificate),

@@ -207,7 +207,7 @@ mod tests {
         for (now, before) in report.runs.iter().zip(&before.runs) {
             assert_eq!(now.finished.result.manifest(), before.finished.result.manifest());
         }
-        assert!(!postcard::to_allocvec(&report).unwrap().windows(8).any(|bytes| bytes == b"password"));
+        assert!(!postcard::to_vec(&report).unwrap().windows(8).any(|bytes| bytes == b"password"));
         assert_eq!(report.runs[1..], before.runs[1..]);
         assert!(!redact(&mut report, &[JobId(1)].into()), "nothing is left");
     }

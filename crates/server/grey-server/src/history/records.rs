@@ -88,7 +88,7 @@ pub struct FoundAttempt {
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     // Serialising to memory fails only for types without a known length, and records have none of those.
-    postcard::to_allocvec(value).unwrap_or_default()
+    postcard::to_vec(value).unwrap_or_default()
 }
 
 /// The subkey of a report with statements of this version.

@@ -203,7 +203,7 @@ async fn submission(
         let mut spec =
             rerun_spec::for_single_rerun(stored, &facts.of_ended_sibling(*task), flow.as_ref()).await?;
         (spec.options.cache, spec.options.refresh, spec.options.read_check) = (None, None, None);
-        bytes += postcard::to_allocvec(&(&spec, &spec.options)).map_or(0, |encoded| encoded.len());
+        bytes += postcard::to_vec(&(&spec, &spec.options)).map_or(0, |encoded| encoded.len());
         groups.push(GroupSubmission { spec, count: 1 });
         if bytes >= BATCH_BYTES {
             break;

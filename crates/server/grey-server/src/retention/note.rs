@@ -94,7 +94,7 @@ pub(crate) struct Note {
 impl Note {
     pub(crate) fn encode(&self) -> Vec<u8> {
         // Serialising to memory fails only for types without a known length, of which there are none here.
-        postcard::to_allocvec(self).unwrap_or_default()
+        postcard::to_vec(self).unwrap_or_default()
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Note> {

@@ -129,21 +129,21 @@ pub async fn validate_and_measure(
 
 /// Notes which groups have an index as their first layer, so that the cluster keeps its parts and lets workers read them.
 async fn mark_layers_in_parts(stored: &StoredWork, submission: &mut Submit) -> Result<(), Problem> {
-    let mut is_in_parts = BTreeMap::new();
+    let mut sizes: BTreeMap<Digest, Option<u64>> = BTreeMap::new();
     for group in &mut submission.groups {
         let Some(layer) = group.spec.work().environment_layers.first().copied() else { continue };
-        if let btree_map::Entry::Vacant(unknown) = is_in_parts.entry(layer.digest) {
+        if let btree_map::Entry::Vacant(unknown) = sizes.entry(layer.digest) {
             let parts = directories::parts_of_layer(&stored.blobs, &layer).await;
             let parts = parts.map_err(|error| match error {
                 ReadError::Blobs(error) => content_refused(error),
                 ReadError::Memory(problem) => problem,
                 other => Problem::new(ErrorCode::Internal, other.to_string()),
             })?;
-            unknown.insert(parts.is_some());
+            unknown.insert(
+                parts.map(|parts| parts.iter().map(|part| part.size_bytes).fold(0, u64::saturating_add)),
+            );
         }
-        if is_in_parts.get(&layer.digest) == Some(&true) {
-            group.spec.options.environment_parts = Some(());
-        }
+        group.spec.options.environment_parts = sizes.get(&layer.digest).copied().flatten();
     }
     Ok(())
 }

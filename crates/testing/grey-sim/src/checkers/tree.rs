@@ -56,7 +56,7 @@ impl Checker for Tree {
                             keep(&mut self.hashes, *position, hashes.clone(), "leaf")?;
                         }
                         Effect::History(HistoryRecord::Report(record)) => {
-                            let bytes = postcard::to_allocvec(record).unwrap_or_default();
+                            let bytes = postcard::to_vec(record).unwrap_or_default();
                             keep(&mut self.records, record.position, Digest::of(&bytes), "report")?;
                             self.reached.insert(*server, record.position + 1);
                         }

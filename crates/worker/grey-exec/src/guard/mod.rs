@@ -151,7 +151,7 @@ pub(crate) fn attend(thread: &SingleThread, owner: Owner, lease: (&Lease, Slot),
     let Request { fence, plan, channel, stdout, stderr } = request;
     // If the shim died before this call, the channel is closed, which every later step checks. A guard without a
     // namespace must outlive its shim to kill its descendants, so it relies on the closed channel alone.
-    let signal = Some(Signal::KILL).filter(|_| fence != Fence::Subreaper);
+    let signal = (fence != Fence::Subreaper).then_some(Signal::KILL);
     let died_with = rustix::process::set_parent_process_death_signal(signal);
     let result = died_with
         .map_err(io::Error::from)

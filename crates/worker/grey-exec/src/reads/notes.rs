@@ -57,7 +57,7 @@ impl Notes {
 
     pub(super) fn add(&mut self, note: &Note) {
         let Some(file) = &mut self.file else { return };
-        match postcard::to_allocvec(note).ok().filter(|bytes| file.write_all(bytes).is_ok()) {
+        match postcard::to_vec(note).ok().filter(|bytes| file.write_all(bytes).is_ok()) {
             Some(bytes) => self.size_bytes += bytes.len() as u64,
             None => {
                 // Removing needs no room on the disk. The tracer of a mapped user may not, but 1 byte is no note either.

@@ -53,7 +53,7 @@ struct Wanted {
 enum Fetched {
     Archive(PathBuf, Layers),
     /// The parts that the tree's predecessor lacks, if it has one.
-    Parts(Parts, Layers, Option<Tree>),
+    Parts(Box<Parts>, Layers, Option<Box<Tree>>),
 }
 
 fn asks_for_entrypoint(spec: &TaskSpec) -> bool {
@@ -214,7 +214,8 @@ impl Trees {
         for digest in predecessor.iter().flat_map(|tree| tree.parts_for(&parts)) {
             missing.remove(&digest);
         }
-        Ok(Fetched::Parts(parts, inputs.paths_by_digest(missing, Check::Digest, hold).await?, predecessor))
+        let files = inputs.paths_by_digest(missing, Check::Digest, hold).await?;
+        Ok(Fetched::Parts(Box::new(parts), files, predecessor.map(Box::new)))
     }
 
     /// Unpacks one of a task's archives, after it was fetched and verified. The task holds the trees `earlier` of its
@@ -248,9 +249,12 @@ impl Trees {
                     Fetched::Archive(archive, layers) => {
                         trees.cache.unpack_as(&digest, (&archive, &layers), place.as_ref(), &others).map(Some)
                     }
-                    Fetched::Parts(parts, files, predecessor) => {
-                        trees.cache.unpack_parts(&digest, (&parts, &files), predecessor, &others)
-                    }
+                    Fetched::Parts(parts, files, predecessor) => trees.cache.unpack_parts(
+                        &digest,
+                        (&parts, &files),
+                        predecessor.map(|tree| *tree),
+                        &others,
+                    ),
                 }
             };
             let unpacked = spawn_blocking(unpacking).await;

@@ -15,7 +15,7 @@ use super::spec::{ExecutorKind, TaskSpec};
 use crate::model::ids::TenantId;
 
 fn encoded(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).unwrap_or_default()
+    postcard::to_vec(value).unwrap_or_default()
 }
 
 /// One thing that selects a task's result.

@@ -170,8 +170,8 @@ task_options! {
         gateway_network: () = GatewayNetwork, since SAFETY_LEVEL;
         /// Its client has data on standard input.
         offered_input: OfferedInput = OfferedInput, since COMMAND_LEVEL;
-        /// The first of its `environment_layers` is an index of archives. Only servers set it, by that layer's content.
-        environment_parts: () = EnvironmentParts, since COMMAND_LEVEL;
+        /// The first of its `environment_layers` is an index of archives with this size together. Only servers set it.
+        environment_parts: u64 = EnvironmentParts, since COMMAND_LEVEL;
     }
     hints: {
         /// The task names its CPUs, so the thread pools of its programs get that size.

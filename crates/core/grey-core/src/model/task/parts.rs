@@ -69,8 +69,8 @@ pub struct Work<'a> {
     pub trees: &'a [TaskTree],
     pub image_layers: &'a [BlobReference],
     pub environment_layers: &'a [BlobReference],
-    /// It follows from the content of the first layer.
-    pub environment_parts: bool,
+    /// The size of the parts that the first layer lists.
+    pub environment_parts: Option<u64>,
     pub mounts: Option<&'a TaskMounts>,
     pub download_cache: Option<DownloadCache>,
     /// The network that it has at the isolation level `full`.
@@ -228,7 +228,7 @@ impl TaskSpec {
             trees: options.trees.as_deref().unwrap_or_default(),
             image_layers: options.image_layers.as_deref().unwrap_or_default(),
             environment_layers: options.environment_layers.as_deref().unwrap_or_default(),
-            environment_parts: options.environment_parts.is_some(),
+            environment_parts: options.environment_parts,
             mounts: options.mounts.as_ref(),
             network: self.network(),
             secrets: options.secrets.as_ref(),
@@ -455,7 +455,7 @@ impl Task<'_> {
             trees: list(work.trees),
             image_layers: list(work.image_layers),
             environment_layers: list(work.environment_layers),
-            environment_parts: flag(work.environment_parts),
+            environment_parts: work.environment_parts,
             mounts: work.mounts.cloned(),
             internet: flag(work.network == TaskNetwork::Internet),
             host_network: flag(work.network == TaskNetwork::Host),

@@ -314,7 +314,7 @@ impl Tour {
             options.output_directories = Some(());
             options.keep_all = Some(());
             options.environment_layers = Some(vec![blob(30, 100)]);
-            options.environment_parts = Some(());
+            options.environment_parts = Some(1_000);
         });
         self.submit(spec, 1);
         let [attempt] = self.start()[..] else { panic!() };

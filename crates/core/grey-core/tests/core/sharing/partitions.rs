@@ -99,10 +99,10 @@ fn large_task_reserves_a_worker_of_its_partition_beside_many_idle_ones() {
 #[test]
 fn partitions_and_rules_keep_their_bytes() {
     let partition = Partition { max_timeout_ms: Some(9), is_default: true, ..of_rack("p", "x") };
-    let bytes = postcard::to_allocvec(&SetPartition { partition: partition.into() }).unwrap();
+    let bytes = postcard::to_vec(&SetPartition { partition: partition.into() }).unwrap();
     assert_eq!(bytes, b"\x01p\x01\0\0\x01\x01\x04rack\x01x\x01\x09\0\x01\0");
     let rules =
         PlacementRules { distinct: true, included: vec!["n".to_owned()], ..PlacementRules::default() };
     let options = TaskOptions { placement: Some(rules.into()), ..TaskOptions::default() };
-    assert_eq!(postcard::to_allocvec(&options).unwrap(), [1, 81, 9, 0, 0, 0, 0, 1, 0, 1, 1, b'n']);
+    assert_eq!(postcard::to_vec(&options).unwrap(), [1, 81, 9, 0, 0, 0, 0, 1, 0, 1, 1, b'n']);
 }

@@ -6,7 +6,7 @@ use grey_proof::Digest;
 use grey_testkit::attest::Authority;
 use p256::ecdsa::SigningKey;
 use p256::ecdsa::signature::Signer;
-use p256::elliptic_curve::sec1::ToEncodedPoint;
+use p256::elliptic_curve::sec1::ToSec1Point;
 use tpm2_protocol::data::{
     Tpm2bEccParameter, TpmAlgId, TpmEccCurve, TpmSt, TpmaObject, TpmlPcrSelection, TpmsAttest, TpmsEccParms,
     TpmsEccPoint, TpmsPcrSelect, TpmsPcrSelection, TpmsQuoteInfo, TpmsSignatureEcc, TpmtPublic,
@@ -36,7 +36,7 @@ impl MemoryModule {
         attributes: TpmaObject,
         symmetric: TpmtSymDefObject,
     ) -> Vec<u8> {
-        let point = key.to_encoded_point(false);
+        let point = key.to_sec1_point(false);
         let coordinate = |bytes: &[u8]| Tpm2bEccParameter::try_from(bytes).unwrap();
         encode(&TpmtPublic {
             object_type: TpmAlgId::Ecc,

@@ -141,7 +141,7 @@ impl KeySource {
             .filter(is_usable)
             .ok_or_else(|| wrong(format!("`{text}` is not a URL")))?;
         let client =
-            reqwest::Client::builder().timeout(REQUEST_TIMEOUT).redirect(reqwest::redirect::Policy::none());
+            grey_api::web::client().timeout(REQUEST_TIMEOUT).redirect(reqwest::redirect::Policy::none());
         // A proxy would answer with the role of its own machine.
         let client = if provider == KeyProvider::WebIdentity { client } else { client.no_proxy() };
         let of_container = |name: &str| variable(name).filter(|_| provider == KeyProvider::Container);
@@ -256,7 +256,7 @@ mod tests {
             let error = source(KeyProvider::WebIdentity, &url, &web[..count]).unwrap_err();
             assert!(error.ends_with(&format!("{missing} is not set")), "{error}");
         }
-        let client = HttpClient::new(reqwest::Client::new());
+        let client = HttpClient::new(grey_api::web::client().build().unwrap());
         let client = ProviderClient { client, url: other.parse().unwrap(), token_file: None, token: None };
         assert!(client.call(hyper::Request::get(url).body(HttpRequestBody::empty()).unwrap()).await.is_err());
         assert_eq!(*last.lock(), "");

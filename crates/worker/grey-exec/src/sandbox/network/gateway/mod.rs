@@ -189,7 +189,7 @@ impl Router<'_> {
             let left_ns = drain_until_ns.map(|until_ns| until_ns.saturating_sub(now_ns));
             let waits = [self.connections.next_in_ns(), self.datagrams.next_in_ns(now_ns), left_ns];
             let timeout = waits.into_iter().flatten().min().map(timespec);
-            let (ready, is_told) = self.wait(timeout.as_ref(), Some(guard).filter(|_| left_ns.is_none()))?;
+            let (ready, is_told) = self.wait(timeout.as_ref(), left_ns.is_none().then_some(guard))?;
             if is_told {
                 drain_until_ns = Some(monotonic_ns().saturating_add(DRAIN_NS));
                 self.connections.probe_all();
