@@ -65,6 +65,8 @@ fn package_that_overwrites_a_file_of_another_is_installed_with_it() {
     user.write("requirements.txt", "one==1.0\n");
     user.exits(0, "grey run true; echo rival >> requirements.txt; grey run one");
     user.says(0, "grey logs t3", "two packages have the file");
+    user.exits(0, "for _ in 1 2 3; do grey environment build --refresh-environment || exit; done");
+    assert_eq!(environments(&user).len(), 2);
     user.write("requirements.txt", "one==1.0\ntwo\n");
     user.prints("grey run sh -c 'cat $GREY_ENVIRONMENT/lib/*/site-packages/space/one.py'", "1.0");
 }

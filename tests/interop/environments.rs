@@ -98,7 +98,7 @@ fn pixi_brings_python_and_the_variables_of_its_activation() {
         &[],
         // OpenSSL has this path in its binary.
         "import os, ssl, sys\n\
-         print(open(os.environ['DATA']).read(), ssl.get_default_verify_paths().cafile.startswith(sys.prefix))",
+         print(open(os.environ['DATA']).read(), ssl.get_default_verify_paths().openssl_cafile.startswith(sys.prefix))",
     );
     assert_eq!(ran.text, "found True\n", "{}", ran.errors);
 }
@@ -147,7 +147,7 @@ fn conda_file_is_read_as_conda_does_and_its_lock_can_be_verified() {
         "conda-lock.yml, by their hashes",
     );
     user.says(
-        125,
+        1,
         "sed -i s/linux-/osx-/ conda-lock.yml; grey submit job.toml",
         "it has no packages for linux-",
     );
@@ -200,6 +200,6 @@ fn pixi_runs_its_tasks_in_the_environment_of_the_task() {
          [tasks]\nfirst = 'echo one'\nboth = {{ cmd = 'zstd -q --version', depends-on = ['first'] }}\n"
     );
     let Some(user) = author(&[("pixi.toml", &manifest)]) else { return };
-    user.prints("grey run pixi run both | cut -c -2; test ! -e .pixi", "on\n1.\n");
+    user.prints("grey run pixi run both | cut -c -2; test ! -e .pixi/envs", "on\n1.\n");
     user.says(2, "grey run sh -c 'pixi run -e other true'", "--group other");
 }

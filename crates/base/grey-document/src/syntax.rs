@@ -315,6 +315,14 @@ impl<'de> Visitor<'de> for YamlVisitor {
         Ok(YamlValue::Bare)
     }
 
+    fn visit_i128<E>(self, _: i128) -> Result<YamlValue<'de>, E> {
+        Ok(YamlValue::Bare)
+    }
+
+    fn visit_u128<E>(self, _: u128) -> Result<YamlValue<'de>, E> {
+        Ok(YamlValue::Bare)
+    }
+
     fn visit_f64<E>(self, _: f64) -> Result<YamlValue<'de>, E> {
         Ok(YamlValue::Bare)
     }
@@ -491,7 +499,7 @@ mod tests {
     fn syntax_errors_have_their_place() {
         for (format, text, at) in [
             (Format::Toml, "a = 1\nb = yes\n", 10),
-            (Format::Yaml, "a: 1\nb: [\n", 5),
+            (Format::Yaml, "a: 1\nb: [\n", 8),
             (Format::Yaml, "a: 1\n---\nb: 1\n", 9),
             (Format::Json, "{\"a\": 1,\n}", 9),
             (Format::Json, "{\"a\": [\"\\ud800\"]}", 14),

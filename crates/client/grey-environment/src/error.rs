@@ -38,6 +38,9 @@ pub enum EnvironmentError {
         /// The cause.
         problem: String,
     },
+    /// Two packages have this file, and the tool has installed them at the same time.
+    #[error("two packages have the file `{0}`")]
+    Overlap(String),
     /// The request cannot be met. The text has the cause and the remedy.
     #[error("{0}")]
     Unsupported(String),

@@ -41,9 +41,9 @@ struct Member {
     target: Option<(EntryType, Vec<u8>)>,
 }
 
-/// The files and links of an archive. `None` if it is compressed or unusual, which is left to the worker.
-fn members(file: &File) -> Option<Vec<Member>> {
-    let mut members = Vec::new();
+/// The files and links of an archive, by their names. `None` if it is compressed or unusual, which is left to the worker.
+fn members(file: &File) -> Option<BTreeMap<String, Member>> {
+    let mut members = BTreeMap::new();
     let mut archive = Archive::new(file);
     for (number, entry) in archive.entries_with_seek().ok()?.enumerate() {
         let entry = entry.ok().filter(|_| number < MAX_MEMBERS)?;
@@ -56,10 +56,36 @@ fn members(file: &File) -> Option<Vec<Member>> {
             }
             _ => return None,
         };
-        let name = name.trim_start_matches("./").to_owned();
-        members.push(Member { name, position: entry.raw_file_position(), size_bytes: entry.size(), target });
+        let name = joined("", &name);
+        let position = entry.raw_file_position();
+        // As for tar, the last entry of a name counts.
+        members.insert(name.clone(), Member { name, position, size_bytes: entry.size(), target });
     }
     Some(members)
+}
+
+/// A path below a directory of the archive, without `.` and `..`.
+fn joined(directory: &str, path: &str) -> String {
+    let mut names = Vec::new();
+    for name in directory.split('/').chain(path.split('/')) {
+        match name {
+            "" | "." => {}
+            ".." => drop(names.pop()),
+            _ => names.push(name),
+        }
+    }
+    names.join("/")
+}
+
+/// The name of the file that a layer's name leads to. Old versions of Docker name a repeated layer by a link.
+fn file_of(members: &BTreeMap<String, Member>, name: &str) -> Option<String> {
+    let name = joined("", name);
+    let file = match &members.get(&name)?.target {
+        None => name,
+        Some((EntryType::Symlink, target)) => joined(&format!("{name}/.."), str::from_utf8(target).ok()?),
+        Some((_, target)) => joined("", str::from_utf8(target).ok()?),
+    };
+    members.get(&file)?.target.is_none().then_some(file)
 }
 
 fn content<'a>(mut file: &'a File, member: &Member) -> io::Result<io::Take<&'a File>> {
@@ -78,20 +104,20 @@ pub(crate) fn split(path: &Path, digest_cache: &DigestCache) -> Result<Option<Sp
     let failed = |error| unreadable(path, &error);
     let file = File::open(path).map_err(failed)?;
     let Some(members) = members(&file) else { return Ok(None) };
-    let find = |name: &str| members.iter().find(|member| member.name == name && member.target.is_none());
+    let find = |name: &str| members.get(name).filter(|member| member.target.is_none());
     let mut manifest = Value::Null;
     if let Some(member) = find(SAVED_MANIFEST).filter(|member| member.size_bytes <= MAX_DOCUMENT_BYTES) {
         let reader = io::BufReader::new(content(&file, member).map_err(failed)?);
         manifest = serde_json::from_reader(reader).unwrap_or_default();
     }
-    let saved =
-        Vec::from_iter(saved_layers(&mut manifest).filter_map(|name| name.as_str()).map(str::to_owned));
-    // Old versions of Docker name a repeated layer by a link, which would lose its target.
-    if saved.iter().any(|name| find(name).is_none()) {
-        return Ok(None);
+    let mut saved = Vec::new();
+    for listed in saved_layers(&mut manifest) {
+        let Some(name) = listed.as_str().and_then(|name| file_of(&members, name)) else { return Ok(None) };
+        *listed = name.as_str().into();
+        saved.push(name);
     }
     let is_layout = find("oci-layout").is_some() && find("index.json").is_some();
-    let (layers, mut rest): (Vec<&Member>, Vec<&Member>) = members.iter().partition(|member| {
+    let (layers, mut rest): (Vec<&Member>, Vec<&Member>) = members.values().partition(|member| {
         let is_layer = if is_layout { member.name.starts_with(BLOBS) } else { saved.contains(&member.name) };
         is_layer && member.size_bytes > MAX_DOCUMENT_BYTES
     });
@@ -194,6 +220,16 @@ mod tests {
         let saved = saved.unwrap();
         assert_eq!(saved.layers, [(blob, 512)].into());
         assert!(String::from_utf8_lossy(&saved.archive).contains(&format!(r#"["{name}","b/layer.tar"]"#)));
+
+        let old = br#"[{"Layers":["old.tar"]}]"#;
+        let appended = [
+            ("old.tar", &b"old"[..]),
+            (SAVED_MANIFEST, old),
+            ("a/layer.tar", &large),
+            ("b/layer.tar", b""),
+            (SAVED_MANIFEST, manifest),
+        ];
+        assert!(!String::from_utf8_lossy(&split_of(&appended).unwrap().archive).contains(r#"["old.tar"]"#));
 
         let layout = |layer: &[u8]| split_of(&[(&name, layer), ("oci-layout", b"{}"), ("index.json", b"{}")]);
         assert_eq!(layout(&large).unwrap().layers, saved.layers);

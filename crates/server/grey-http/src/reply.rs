@@ -79,7 +79,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 
 /// Names the request for the next part in a response (RFC 8288).
 pub(crate) fn with_next(mut response: Response, path: &str) -> Response {
-    if let Ok(link) = HeaderValue::try_from(format!("<{path}>; rel=\"next\"")) {
+    if let Ok(link) = HeaderValue::from_bytes(format!("<{path}>; rel=\"next\"").as_bytes()) {
         response.headers_mut().insert(header::LINK, link);
     }
     response

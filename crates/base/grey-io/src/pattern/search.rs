@@ -126,9 +126,11 @@ impl Search {
                     self.count_directory()?;
                     directories.extend(entry.path().strip_prefix(&root).map(|below| start.join(below)));
                 }
+                // The symlink of a circle comes before its error.
+                Err(error) if error.loop_ancestor().is_some() => drop(directories.pop()),
                 Err(error) => {
                     let path = error.path().unwrap_or(&root).to_owned();
-                    // A symlink without a target is no directory, and one in a circle has no error of the system.
+                    // A symlink without a target is no directory.
                     if let Some(error) = error.into_io_error()
                         && path.is_dir()
                     {

@@ -1,6 +1,8 @@
 //! The layer for scripts that start their own environment. It leads `uv run`, `poetry run`, `pixi run`, conda's
 //! activation, `.venv` and login shells to the task's.
 
+mod released;
+
 use std::path::Path;
 
 use grey_image_manifest::layer::{ENVIRONMENT_VARIABLE, LayerManifest, PROJECT_DIRECTORY};
@@ -10,7 +12,6 @@ use crate::installed::Installed;
 use crate::layer::Packer;
 use crate::local::name_of;
 use crate::recipe::{Kind, Selection};
-use crate::released;
 use crate::source::conda::{Specification, specification_of};
 use crate::source::{Source, VENV_NAMES, package, poetry};
 
@@ -74,7 +75,7 @@ impl Launchers {
         let root = &source.root;
         let directory = source.file.parent().unwrap_or(root);
         // The bytes of 0.5.0 have a name twice if the user has named it twice.
-        let mut selection = if released::apply() { chosen.clone() } else { source.selection(chosen) };
+        let mut selection = if crate::released::apply() { chosen.clone() } else { source.selection(chosen) };
         let manifests = source.manifests(&selection).iter().map(|file| relative(file, root)).collect();
         let mut launchers = Launchers { tool: "pip", manifests, ..Launchers::default() };
         let home = source.home();
@@ -83,13 +84,13 @@ impl Launchers {
         match source.kind {
             Kind::Requirements | Kind::Pylock => {}
             Kind::Uv => launchers.tool = "uv",
-            Kind::Poetry if released::apply() => {}
+            Kind::Poetry if crate::released::apply() => {}
             Kind::Poetry => {
                 launchers.tool = "poetry";
                 let table = package::pyproject(directory, root).unwrap_or_default();
                 selection.groups.extend(poetry::groups(&table, &selection.groups));
             }
-            Kind::Pixi if !released::apply() => {
+            Kind::Pixi if !crate::released::apply() => {
                 launchers.tool = "pixi";
                 let name = selection.groups.first().map_or("default", String::as_str);
                 links = vec![directory.join(".pixi/envs").join(name)];
@@ -137,8 +138,8 @@ impl Launchers {
     /// The archive of the layer. No build makes it, so a verdict compares its digest. Once a release has these scripts, a
     /// change has to keep them below `released`.
     pub fn archive(&self) -> Result<Vec<u8>, EnvironmentError> {
-        if released::apply() {
-            return released::launchers::archive(&self.links, &self.options, &self.manifests);
+        if crate::released::apply() {
+            return released::archive(&self.links, &self.options, &self.manifests);
         }
         let mut packer = Packer::new(Vec::new(), PREFIX);
         for (name, script) in SCRIPTS {

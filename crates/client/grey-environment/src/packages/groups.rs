@@ -26,8 +26,8 @@ const MEMBERS_OF_BUILD: [&str; 3] = ["extracted_package_dir", "link", "package_t
 pub(super) struct Groups {
     /// By the name of the `.dist-info` directory or of conda's record.
     pub entries: BTreeMap<String, Vec<Entry>>,
-    /// The packages that have a file in common with another. It has the content of only one.
-    pub overlapping: BTreeSet<String>,
+    /// The packages that have a file in common with another, each with such a file. It has the content of only one.
+    pub overlapping: BTreeMap<String, String>,
     /// The packages of which the prefix has only the skeleton.
     pub skeletons: BTreeSet<String>,
 }
@@ -56,7 +56,7 @@ pub(super) fn of_prefix(prefix: &Path) -> Result<Groups, EnvironmentError> {
             // Each package of a namespace has its empty `__init__.py`, so that any of them can go.
             Some(names) if entry.kind == EntryKind::EmptyFile || names.len() == 1 => names.clone(),
             Some(names) => {
-                groups.overlapping.extend(names.iter().cloned());
+                groups.overlapping.extend(names.iter().map(|name| (name.clone(), entry.path.clone())));
                 names.iter().take(1).cloned().collect()
             }
             None => vec![group_of_unlisted(&entry.path, &directories)],

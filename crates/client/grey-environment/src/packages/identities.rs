@@ -30,6 +30,9 @@ const KEYS_OF_NEED: [&str; 8] = [
 /// The keys of `tool.uv` that only choose versions, which the tool compares itself.
 const KEYS_OF_CHOICE: [&str; 3] = ["constraint-dependencies", "dev-dependencies", "override-dependencies"];
 
+/// With these, a package that is built from its sources depends on the other installed ones.
+const SETTINGS_OF_DEPENDENT_BUILDS: [&str; 2] = ["build-isolation", "match-runtime"];
+
 #[derive(Default)]
 pub(super) struct Identities {
     /// The texts that concern all packages.
@@ -73,9 +76,11 @@ impl Identities {
             Kind::Requirements => found.add_requirements(recipe, &root)?,
             _ => {}
         }
-        // Without that isolation, the build backend of one package imports the others.
-        let is_isolated = |text: &String| !text.to_lowercase().replace('_', "-").contains("build-isolation");
-        Ok(found.common.iter().all(is_isolated).then_some(found))
+        let is_independent = |text: &String| {
+            let text = text.to_lowercase().replace('_', "-");
+            SETTINGS_OF_DEPENDENT_BUILDS.iter().all(|setting| !text.contains(setting))
+        };
+        Ok(found.common.iter().all(is_independent).then_some(found))
     }
 
     pub(super) fn of(&self, name: &str) -> Digest {

@@ -29,7 +29,7 @@ use std::path::Path;
 pub(crate) use files::list;
 pub(crate) use stubs::read_metadata;
 
-use self::summary::Summary;
+use self::summary::{Pass, SKELETON_MARK, Summary};
 use crate::error::EnvironmentError;
 use crate::installed::Installed;
 use crate::recipe::{Kind, RECIPE_FILE, Recipe};
@@ -40,30 +40,37 @@ use crate::tools::{BuildTask, read_json, write};
 pub(crate) fn build(task: &BuildTask) -> Result<(), EnvironmentError> {
     let recipe: Recipe = read_json(&task.inputs.join(RECIPE_FILE))?;
     let file = task.inputs.join(EARLIER_PARTS_FILE);
-    if !file.exists() {
-        return install(task, &recipe, None);
+    let earlier = if file.exists() { Some(read_json(&file)?) } else { None };
+    let mut pass = Pass { earlier, is_in_order: matches!(recipe.kind, Kind::Conda | Kind::Pixi) };
+    loop {
+        match install(task, &recipe, &pass) {
+            // The tool may have missed the files of a package that stays.
+            Err(error) if skeletons::were_laid_out(task) => {
+                eprintln!("{error}; installing all packages anew");
+                pass.earlier = pass.earlier.map(Summary::without_skeletons);
+            }
+            // With all packages in its cache, the tool takes them in the same order each time.
+            Err(error @ EnvironmentError::Overlap(_)) if !pass.is_in_order => {
+                eprintln!("{error}; installing them one after another");
+                pass.is_in_order = true;
+            }
+            done => return done,
+        }
+        let used =
+            ["project", "poetry", bytecode::DIRECTORY, SKELETON_MARK].map(|name| task.scratch.join(name));
+        for path in files::list(&task.out)?.into_iter().chain(used).filter(|path| path.exists()) {
+            let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+            removed.map_err(EnvironmentError::io(&path))?;
+        }
     }
-    let earlier: Summary = read_json(&file)?;
-    match install(task, &recipe, Some(&earlier)) {
-        // The tool may have missed the files of a package that stays.
-        Err(error) if skeletons::were_laid_out(task) => eprintln!("{error}; installing all packages anew"),
-        done => return done,
-    }
-    let used = ["project", "poetry", bytecode::DIRECTORY].map(|name| task.scratch.join(name));
-    for path in files::list(&task.out)?.into_iter().chain(used).filter(|path| path.exists()) {
-        let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
-        removed.map_err(EnvironmentError::io(&path))?;
-    }
-    install(task, &recipe, Some(&earlier.without_skeletons()))
 }
 
-/// With `earlier`, it writes the layer in parts.
-fn install(task: &BuildTask, recipe: &Recipe, earlier: Option<&Summary>) -> Result<(), EnvironmentError> {
+fn install(task: &BuildTask, recipe: &Recipe, pass: &Pass) -> Result<(), EnvironmentError> {
     let (tool, (manifest, mut report)) = match recipe.kind {
         Kind::Pixi => ("pixi", pixi::install(task, recipe)?),
         Kind::Conda => ("conda", conda::install(task, recipe)?),
         Kind::Uv | Kind::Requirements | Kind::Script | Kind::Poetry | Kind::Pylock => {
-            ("uv", uv::install(task, recipe, earlier)?)
+            ("uv", uv::install(task, recipe, pass)?)
         }
     };
     if let Some(lock) = recipe.lock.as_ref().filter(|_| !report.resolved.is_empty()) {
@@ -77,8 +84,8 @@ fn install(task: &BuildTask, recipe: &Recipe, earlier: Option<&Summary>) -> Resu
         Installed::at(Path::new(&manifest.prefix)).map(|built| built.packages()).unwrap_or_default();
     report.built = Some(built(task, &report)?);
     eprintln!("Compiling and packing the environment");
-    match earlier {
-        Some(earlier) => parts::pack(task, recipe, manifest, earlier, &mut report)?,
+    match &pass.earlier {
+        Some(earlier) => parts::pack(task, recipe, manifest, (earlier, pass.is_in_order), &mut report)?,
         None => prefix::pack(task, manifest)?,
     }
     write(&task.out.join(REPORT_FILE), text::json(&report)?)

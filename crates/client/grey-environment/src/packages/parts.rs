@@ -126,13 +126,16 @@ pub(super) fn pack(
     task: &BuildTask,
     recipe: &Recipe,
     manifest: LayerManifest,
-    earlier: &Summary,
+    (earlier, is_in_order): (&Summary, bool),
     report: &mut Report,
 ) -> Result<(), EnvironmentError> {
     let prefix = manifest.prefix.clone();
     let writer = Writer { directory: task.out.join(PARTS_DIRECTORY), prefix: &prefix };
     fs::create_dir_all(&writer.directory).map_err(EnvironmentError::io(&writer.directory))?;
     let groups = groups::of_prefix(Path::new(&prefix))?;
+    if !is_in_order && let Some(path) = groups.overlapping.values().next() {
+        return Err(EnvironmentError::Overlap(path.clone()));
+    }
     let reusable = (earlier.python == report.python).then_some(&earlier.groups);
     let mut stored = write_groups(task, &writer, &groups, reusable)?;
     add_skeletons(task, recipe, Path::new(&prefix), &groups, report, &mut stored)?;
@@ -192,7 +195,7 @@ fn add_skeletons(
     let Some((identities, site)) = identities.zip(files::site_packages(prefix)?) else { return Ok(()) };
     for ((name, group), entries) in stored.iter_mut().zip(groups.entries.values()) {
         let record = site.join(name);
-        if !name.starts_with(UNOWNED) && !groups.overlapping.contains(name) && record.is_dir() {
+        if !name.starts_with(UNOWNED) && !groups.overlapping.contains_key(name) && record.is_dir() {
             group.skeleton = skeletons::of_package(&record, entries, &identities, report);
         }
     }
@@ -223,7 +226,7 @@ fn keep_earlier(
         let Some(skeleton) = &group.skeleton else { continue };
         for (path, is_empty) in &skeleton.paths {
             if installed.get(path.as_str()).is_some_and(|kind| !is_empty || *kind != EntryKind::EmptyFile) {
-                return Err(EnvironmentError::Unsupported(format!("two packages have the file `{path}`")));
+                return Err(EnvironmentError::Overlap(path.clone()));
             }
         }
         if skeleton.is_built {

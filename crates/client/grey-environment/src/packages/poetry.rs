@@ -19,6 +19,7 @@ pub(super) fn install(
     directory: &Path,
     selection: &Selection,
     environment: &Path,
+    is_in_order: bool,
 ) -> Result<(), EnvironmentError> {
     let lock = text::table(&directory.join("poetry.lock"))?;
     let format = text::strings(text::get(&lock, "metadata.lock-version")).next().unwrap_or_default();
@@ -48,6 +49,7 @@ pub(super) fn install(
         poetry.args(selection.extras.iter().map(|name| format!("--extras={name}")));
     }
     poetry.current_dir(directory).env("VIRTUAL_ENV", environment).env("POETRY_KEYRING_ENABLED", "false");
+    poetry.envs(is_in_order.then_some(("POETRY_INSTALLER_PARALLEL", "false")));
     // Otherwise it would make an environment of its own if the project does not allow this Python.
     poetry.env("POETRY_VIRTUALENVS_CREATE", "false");
     task.run(&mut poetry).map_err(|error| match error {

@@ -8,6 +8,14 @@ use serde::{Deserialize, Serialize};
 /// The file that marks a `.dist-info` directory as a [`Skeleton`]. It is gone once a tool has replaced the package.
 pub(super) const SKELETON_MARK: &str = "grey-skeleton";
 
+/// One try of a build to install its packages.
+pub(super) struct Pass {
+    /// With it, the build writes its layer in parts.
+    pub earlier: Option<Summary>,
+    /// Whether the tool installs one package after another, so that a file of several always comes from the same.
+    pub is_in_order: bool,
+}
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Summary {

@@ -7,7 +7,7 @@ use grey_image_manifest::layer::LayerManifest;
 use toml::{Table, Value};
 
 use super::prefix::Package;
-use super::summary::Summary;
+use super::summary::Pass;
 use super::{enforcement, poetry, preferences, prefix, python, relock, resolution, skeletons, stubs};
 use crate::error::EnvironmentError;
 use crate::hashes::{locks, requirements};
@@ -25,7 +25,7 @@ type Uv<'a> = &'a dyn Fn(&[&str]) -> Result<Command, EnvironmentError>;
 pub(super) fn install(
     task: &BuildTask,
     recipe: &Recipe,
-    earlier: Option<&Summary>,
+    pass: &Pass,
 ) -> Result<(LayerManifest, Report), EnvironmentError> {
     let (root, venv) = (task.scratch.join("project"), task.placeholder()?);
     stubs::lay_out(task, recipe, &root)?;
@@ -33,7 +33,7 @@ pub(super) fn install(
     let python =
         python::carry(task, &python::find(task, &recipe.pythons, &directory)?, &venv.join("python"))?;
     python::create_venv(task, &python.program, &venv)?;
-    if let Some(earlier) = earlier {
+    if let Some(earlier) = &pass.earlier {
         skeletons::lay_out(task, recipe, earlier, &venv, &python.version)?;
     }
 
@@ -43,6 +43,7 @@ pub(super) fn install(
         // Given the path of the environment's own Python, uv never replaces the environment.
         uv.args(arguments).arg("--python").arg(venv.join("bin/python"));
         uv.current_dir(&directory).env("VIRTUAL_ENV", &venv).env("UV_PROJECT_ENVIRONMENT", &venv);
+        uv.envs(pass.is_in_order.then_some(("UV_CONCURRENT_INSTALLS", "1")));
         python::without_preference(&mut uv);
         Ok::<_, EnvironmentError>(uv)
     };
@@ -55,7 +56,7 @@ pub(super) fn install(
         Kind::Uv | Kind::Script => synced = sync(task, recipe, &uv, (&root, &lock), pins)?,
         Kind::Poetry => {
             task.restore_logins(&root)?;
-            poetry::install(task, &directory, &recipe.selection, &venv)?;
+            poetry::install(task, &directory, &recipe.selection, &venv, pass.is_in_order)?;
             synced.clone_from(&lock);
         }
         Kind::Pylock => {

@@ -7,6 +7,7 @@ pub(crate) mod package;
 pub(crate) mod pixi;
 pub(crate) mod poetry;
 mod pylock;
+mod released;
 pub(crate) mod requirements;
 pub(crate) mod script;
 mod search;
@@ -25,7 +26,7 @@ use crate::choices::Choices;
 use crate::error::EnvironmentError;
 pub(crate) use crate::recipe::Kind;
 use crate::recipe::Selection;
-use crate::{released, text};
+use crate::text;
 
 /// The usual names of a virtual environment.
 pub(crate) const VENV_NAMES: [&str; 3] = [".venv", "venv", "env"];
@@ -123,7 +124,7 @@ impl Source {
             return vec![self.file.clone()];
         }
         let directory = parent(&self.file);
-        if self.kind == Kind::Pixi && directory.join("pixi.toml").is_file() && !released::apply() {
+        if self.kind == Kind::Pixi && directory.join("pixi.toml").is_file() && !crate::released::apply() {
             return vec![directory.join("pixi.toml")];
         }
         let table = |directory: &Path| package::pyproject(directory, &self.root).unwrap_or_default();
@@ -172,7 +173,7 @@ impl Source {
                 pylock::describe(&mut outline, self)?;
             }
             Kind::Requirements => requirements::describe(&mut outline, self, &selection)?,
-            Kind::Conda if released::apply() => released::conda::describe(&mut outline, &self.file)?,
+            Kind::Conda if crate::released::apply() => released::conda::describe(&mut outline, &self.file)?,
             Kind::Conda => conda::describe(&mut outline, self, selection)?,
         }
         Ok(outline)
@@ -188,7 +189,7 @@ fn kind_of_pyproject(file: &Path) -> Result<Kind, EnvironmentError> {
     let is_of_uv = table.contains_key("project") || text::get(&table, "tool.uv.workspace").is_some();
     // Only the build backend knows the dependencies of such a package.
     let is_of_backend = !is_of_uv && search::package_file(parent(file), &table).is_some();
-    Ok(if is_of_backend && !released::apply() { Kind::Requirements } else { Kind::Uv })
+    Ok(if is_of_backend && !crate::released::apply() { Kind::Requirements } else { Kind::Uv })
 }
 
 fn root_of(directory: &Path, root: Option<&Path>) -> Result<PathBuf, EnvironmentError> {

@@ -67,7 +67,7 @@ impl<'a> Search<'a> {
             return Ok(Some(Source { kind: Kind::Script, file, root, additions: Default::default() }));
         }
         if released::apply() {
-            let file = released::search::nearest(&directory, &root)?;
+            let file = super::released::search::nearest(&directory, &root)?;
             let source = file.map(|file| Source::at(&file, Some(&root))).transpose()?;
             return Ok(source.filter(|one| !self.needs_lock || (one.is_locked() && one.kind != Kind::Pylock)));
         }

@@ -158,7 +158,7 @@ fn task_goes_to_the_worker_with_the_parts_of_its_environment() {
         worker.0
     };
     let mut in_parts = spec("in parts");
-    in_parts.options.environment_layers = Some(vec![with_input("index", 7, 100).inputs[0].blob]);
+    in_parts.options.environment_layers = Some(vec![blob(7, 100)]);
     in_parts.options.environment_parts = Some(64 * MIB);
     assert_eq!(worker_of(&mut state, 250, in_parts.clone()), 1);
     add_worker(&mut state, 2);

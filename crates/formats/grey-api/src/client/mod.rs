@@ -356,10 +356,11 @@ impl Client {
             head = head.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         if let Some(tenant) = &*self.tenant.lock() {
-            head = head.header(token::TENANT_HEADER, tenant);
+            head = head.header(token::TENANT_HEADER, tenant.as_bytes());
         }
+        // As bytes, so that the server can say what is wrong with a value beyond ASCII.
         for (name, value) in &request.headers {
-            head = head.header(name.as_ref(), value);
+            head = head.header(name.as_ref(), value.as_bytes());
         }
         head.body(()).map_err(|error| {
             refused(Problem::new(

@@ -47,7 +47,7 @@ impl fmt::Debug for HttpExporter {
 pub(super) fn headers(text: &str) -> HeaderMap {
     let pair = |entry: &str| {
         let (name, value) = entry.split_once('=')?;
-        let mut value = HeaderValue::try_from(percent_decoded(value.trim())).ok()?;
+        let mut value = HeaderValue::from_bytes(percent_decoded(value.trim()).as_ref()).ok()?;
         value.set_sensitive(true);
         Some((HeaderName::try_from(name.trim()).ok()?, value))
     };

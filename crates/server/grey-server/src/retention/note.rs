@@ -69,10 +69,12 @@ impl Named {
     }
 
     fn is_pruned(&self, view: &RetentionView) -> bool {
-        let pruned_at_ms = view.pruned.get(&self.blob.digest).filter(|_| self.role == Role::Input);
-        pruned_at_ms
-            .zip(self.ended_at_ms)
-            .is_some_and(|(pruned_at_ms, ended_at_ms)| ended_at_ms <= *pruned_at_ms)
+        // The index of a layer in parts is a list too, and would keep its parts.
+        if !matches!(self.role, Role::Input | Role::List) {
+            return false;
+        }
+        let times = view.pruned.get(&self.blob.digest).zip(self.ended_at_ms);
+        times.is_some_and(|(pruned_at_ms, ended_at_ms)| ended_at_ms <= *pruned_at_ms)
     }
 }
 
@@ -270,7 +272,7 @@ mod tests {
         let is_wanted = |role, ended_at_ms| {
             Named { blob, role, job: 1, ended_at_ms }.is_wanted(&cutoffs(0), &view, &BTreeSet::new())
         };
-        assert!(!is_wanted(Role::Input, Some(10)));
+        assert!(!is_wanted(Role::Input, Some(10)) && !is_wanted(Role::List, Some(10)));
         assert!(is_wanted(Role::Input, Some(11)) && is_wanted(Role::Input, None));
         assert!(is_wanted(Role::Result, Some(10)));
     }

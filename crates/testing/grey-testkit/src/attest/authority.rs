@@ -44,7 +44,8 @@ impl Authority {
     }
 
     pub fn new(name: &str) -> Authority {
-        let (params, key) = (Authority::params(name), KeyPair::generate().unwrap());
+        let (params, key) =
+            (Authority::params(name), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         let certificate = params.self_signed(&key).unwrap();
         Authority {
             pem: certificate.pem(),
@@ -59,7 +60,8 @@ impl Authority {
     }
 
     pub fn intermediate_with(&self, name: &str, change: fn(&mut CertificateParams)) -> Authority {
-        let (mut params, key) = (Authority::params(name), KeyPair::generate().unwrap());
+        let (mut params, key) =
+            (Authority::params(name), KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
         change(&mut params);
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         Authority {

@@ -35,16 +35,17 @@ pub(super) fn make(now_s: u64) -> Result<DcapLab, Error> {
         params
     };
     let root = params("Grey laboratory SGX Root CA", 1, true);
-    let root = CertifiedIssuer::self_signed(root, KeyPair::generate()?)?;
+    let root = CertifiedIssuer::self_signed(root, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)?;
     let authority = params("Grey laboratory PCK Platform CA", AUTHORITY_SERIAL, true);
-    let authority = CertifiedIssuer::signed_by(authority, KeyPair::generate()?, &root)?;
+    let authority =
+        CertifiedIssuer::signed_by(authority, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?, &root)?;
 
     let mut platform = params("Grey laboratory PCK Certificate", PLATFORM_SERIAL, false);
     platform.custom_extensions = vec![CustomExtension::from_oid_content(&SGX_EXTENSION, platform_facts())];
-    let platform_key = KeyPair::generate()?;
+    let platform_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let platform = platform.signed_by(&platform_key, &authority)?;
 
-    let statements_key = KeyPair::generate()?;
+    let statements_key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let statements = params("Grey laboratory SGX TCB Signing", STATEMENTS_SERIAL, false);
     let statements = statements.signed_by(&statements_key, &root)?;
     Ok(DcapLab {
@@ -52,7 +53,7 @@ pub(super) fn make(now_s: u64) -> Result<DcapLab, Error> {
         authority,
         platform: (platform, platform_key),
         statements: (statements, statements_key),
-        attestation_key: KeyPair::generate()?,
+        attestation_key: KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
     })
 }
 

@@ -1,9 +1,5 @@
-//! The rules by which releases up to 0.5.0 chose and read the files of an environment. A published study keeps them, and
-//! only `grey verify` may use them.
-
-pub(crate) mod conda;
-pub(crate) mod launchers;
-pub(crate) mod search;
+//! The switch for the rules by which releases up to 0.5.0 chose and read the files of an environment. A published study
+//! keeps them, and only `grey verify` may use them.
 
 use std::cell::Cell;
 
