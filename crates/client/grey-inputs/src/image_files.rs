@@ -46,7 +46,10 @@ fn members(file: &File) -> Option<BTreeMap<String, Member>> {
     let mut members = BTreeMap::new();
     let mut archive = Archive::new(file);
     for (number, entry) in archive.entries_with_seek().ok()?.enumerate() {
-        let entry = entry.ok().filter(|_| number < MAX_MEMBERS)?;
+        if number >= MAX_MEMBERS {
+            return None;
+        }
+        let entry = entry.ok()?;
         let name = String::from_utf8(entry.path_bytes().into_owned()).ok()?;
         let target = match entry.header().entry_type() {
             EntryType::Directory => continue,

@@ -28,7 +28,7 @@ impl Comparison<'_> {
             |build: &SignedBuild, layer| build.is_setup() && build.outputs.get(LAYER_FILE) == Some(layer);
         let of_setup =
             layers.iter().position(|layer| self.builds.iter().any(|build| has_written(build, layer)));
-        let of_setup = of_setup.filter(|_| self.wanted.setup.is_some());
+        let of_setup = if self.wanted.setup.is_some() { of_setup } else { None };
         let mut others = layers.to_vec();
         if let Some(position) = of_setup {
             others.remove(position);

@@ -104,7 +104,7 @@ impl<'a> Recipe<'a> {
     ) -> Result<Recipe<'a>, Error> {
         let earlier = Record::of_python(&source.file).read().filter(|_| !refreshes);
         let earlier = earlier.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let active = Installed::active(source.home()).filter(|_| source.kind != Kind::Script);
+        let active = if source.kind == Kind::Script { None } else { Installed::active(source.home()) };
         // `uv run` ignores an environment that is active elsewhere.
         let is_of_uv_lock = source.kind == Kind::Uv && source.is_locked();
         let installed_python = if is_of_uv_lock { None } else { active.as_ref().and_then(Installed::python) };
@@ -113,7 +113,7 @@ impl<'a> Recipe<'a> {
         let settings = Settings::of_user(is_local_cluster).map_err(wrong)?;
         let plan = grey_environment::plan(source, &choices, &settings).map_err(wrong)?;
         let is_open = !plan.has_lock && source.kind != Kind::Pixi;
-        let installed = active.filter(|_| is_open).map(|active| active.versions(source.kind));
+        let installed = if is_open { active.map(|active| active.versions(source.kind)) } else { None };
         let is_sent = is_sent(source, wanted);
         let notes = cache_directory().map(|cache| cache.join("builds"));
         let walk = &walk_of(walk, is_sent);

@@ -148,7 +148,8 @@ impl Launchers {
         for link in &self.links {
             packer.symlink(&format!("{PROJECT_DIRECTORY}/{link}"), &format!("${ENVIRONMENT_VARIABLE}"))?;
         }
-        for link in self.links.iter().filter(|_| self.tool == "pixi") {
+        let of_pixi = if self.tool == "pixi" { &self.links[..] } else { &[] };
+        for link in of_pixi {
             // Pixi would write these files, and they would come back as results.
             let directory = link.rsplit_once("/envs/").map_or(".pixi", |(directory, _)| directory);
             for name in [".condapackageignore", ".gitignore"] {

@@ -43,7 +43,7 @@ pub(super) fn install(
     let mut packages = prefix::finish_site(&build.prefix)?;
     packages.extend(prefix::conda_packages(&build.prefix));
     let records = conda_lock::take_records(&build.prefix)?;
-    let resolved = Vec::from_iter(packages.iter().filter(|_| lock.is_none()));
+    let resolved = if lock.is_none() { Vec::from_iter(&packages) } else { Vec::new() };
     let builds = records.iter().map(|one| format!("{} =={} {}", one.name, one.version, one.build)).collect();
     resolution::record(task, recipe, &build.root, "", &resolved, builds)?;
     if lock.is_none() {

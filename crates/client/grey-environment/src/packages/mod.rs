@@ -73,7 +73,9 @@ fn install(task: &BuildTask, recipe: &Recipe, pass: &Pass) -> Result<(), Environ
             ("uv", uv::install(task, recipe, pass)?)
         }
     };
-    if let Some(lock) = recipe.lock.as_ref().filter(|_| !report.resolved.is_empty()) {
+    if !report.resolved.is_empty()
+        && let Some(lock) = &recipe.lock
+    {
         report.warnings.push(format!(
             "{lock} is out of date, so the build chose versions as `{tool} run` does; run `{tool} lock` to record them"
         ));

@@ -103,7 +103,9 @@ pub(super) fn record(
         Kind::Pixi => nearest("pixi.lock"),
         Kind::Requirements | Kind::Script | Kind::Poetry | Kind::Pylock | Kind::Conda => None,
     });
-    if let Some(path) = lock.as_ref().filter(|_| recipe.lock.is_none()) {
+    if recipe.lock.is_none()
+        && let Some(path) = &lock
+    {
         offer_lock(task, path, text::read(&root.join(path))?)?;
     }
     let out = task.out.join(RESOLUTION_FILE);

@@ -121,7 +121,10 @@ impl PipSettings {
         } else {
             Some(&mut tools.uv)
         };
-        let Some(target) = target.filter(|_| !has_own) else { return };
+        if has_own {
+            return;
+        }
+        let Some(target) = target else { return };
         for key in LOCATIONS {
             match self.words(key)[..] {
                 [] => {}

@@ -111,7 +111,9 @@ impl<'a> Search<'a> {
         {
             return Err(error);
         }
-        if let Some(source) = chosen.as_mut().filter(|_| launched.is_some()) {
+        if launched.is_some()
+            && let Some(source) = &mut chosen
+        {
             source.additions.extras.extend(launcher.extras);
             source.additions.groups.extend(launcher.groups);
         }

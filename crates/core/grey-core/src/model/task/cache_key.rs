@@ -76,7 +76,7 @@ impl Selection {
         let is_build = spec.builds_environment() && spec.policy().read_check == Some(ReadCheck::Off);
         let secret_env = secret_env.filter(|_| !is_build);
         // Its secrets and its network let a submitter choose its result, which others would then run.
-        let owner = spec.options.person.as_deref().filter(|_| spec.runs_setup());
+        let owner = if spec.runs_setup() { spec.options.person.as_deref() } else { None };
         // The warning comes a fixed time before the timeout, so the timeout decides how far the program gets.
         let warning = warning.map(|warning| (warning, spec.policy().timeout_ms));
         // Models match in any case.
