@@ -1,5 +1,6 @@
 //! Finds the file that names a project's packages, and reduces the project to what decides them.
 
+mod active;
 pub(crate) mod conda;
 pub(crate) mod fit;
 pub(crate) mod outline;
