@@ -20,7 +20,7 @@ const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 /// An image that exceeds one of these stays in one piece.
 const MAX_MEMBERS: usize = 16 * 1024;
 const MAX_LAYERS: usize = 256;
-const MAX_REST_BYTES: u64 = 128 << 20;
+const MAX_REST_BYTES: u64 = 64 << 20;
 /// The list of layers that `docker save` writes.
 const SAVED_MANIFEST: &str = "manifest.json";
 /// A worker looks for a layer of this directory among the task's `image_layers`.
@@ -31,6 +31,28 @@ pub(crate) struct SplitImage {
     pub archive: Vec<u8>,
     /// Each with its position in the file.
     pub layers: BTreeMap<Blob, u64>,
+}
+
+impl SplitImage {
+    /// Its record in the cache of digests: the number of layers, each layer, and the archive.
+    fn encode(self) -> Vec<u8> {
+        let mut record = (self.layers.len() as u64).to_le_bytes().to_vec();
+        for (blob, position) in self.layers {
+            record.extend(encoded(blob));
+            record.extend(position.to_le_bytes());
+        }
+        record.extend(self.archive);
+        record
+    }
+
+    fn decode(mut record: &[u8]) -> Option<SplitImage> {
+        let number = |record: &mut &[u8]| Some(u64::from_le_bytes(record.split_off(..8)?.try_into().ok()?));
+        let mut layers = BTreeMap::new();
+        for _ in 0..number(&mut record)? {
+            layers.insert(decoded(&mut record)?, number(&mut record)?);
+        }
+        Some(SplitImage { archive: record.to_vec(), layers })
+    }
 }
 
 struct Member {
@@ -102,15 +124,33 @@ fn saved_layers(manifest: &mut Value) -> impl Iterator<Item = &mut Value> {
     images.filter_map(|image| image.get_mut("Layers")?.as_array_mut()).flatten()
 }
 
-/// `None` if the file has no large layer, or is no image with layers.
+/// `None` if the file has no large layer, or is no image with layers. An unchanged file is not read again.
 pub(crate) fn split(path: &Path, digest_cache: &DigestCache) -> Result<Option<SplitImage>, Error> {
-    let failed = |error| unreadable(path, &error);
-    let file = File::open(path).map_err(failed)?;
-    let Some(members) = members(&file) else { return Ok(None) };
+    let facts = path.metadata().map_err(|error| unreadable(path, &error))?;
+    if facts.len() <= MAX_DOCUMENT_BYTES {
+        return Ok(None);
+    }
+    let stamp = digest_cache.stamp(path, &facts);
+    let mut key = new_key();
+    key.field(b"/image in layers");
+    key.field(&stamp.to_bytes());
+    let record = digest_cache.recall(key, || {
+        let read = read_stamped(path, |file, _| read_split(file));
+        let (image, found) = read.map_err(|error| unreadable(path, &error))?;
+        Ok::<_, Error>((image.map(|image| image.encode()).unwrap_or_default(), found == Some(stamp)))
+    })?;
+    if record.is_empty() {
+        return Ok(None);
+    }
+    SplitImage::decode(&record).map(Some).ok_or_else(damaged)
+}
+
+fn read_split(file: &File) -> io::Result<Option<SplitImage>> {
+    let Some(members) = members(file) else { return Ok(None) };
     let find = |name: &str| members.get(name).filter(|member| member.target.is_none());
     let mut manifest = Value::Null;
     if let Some(member) = find(SAVED_MANIFEST).filter(|member| member.size_bytes <= MAX_DOCUMENT_BYTES) {
-        let reader = io::BufReader::new(content(&file, member).map_err(failed)?);
+        let reader = io::BufReader::new(content(file, member)?);
         manifest = serde_json::from_reader(reader).unwrap_or_default();
     }
     let mut saved = Vec::new();
@@ -130,8 +170,9 @@ pub(crate) fn split(path: &Path, digest_cache: &DigestCache) -> Result<Option<Sp
     }
 
     let mut positions = BTreeMap::new();
-    for (layer, blob) in layers.iter().zip(blobs_of(path, &file, &layers, digest_cache)?) {
-        let name = format!("{BLOBS}{}", blob.digest);
+    for layer in layers {
+        let (size_bytes, digest) = digest_of(&mut content(file, layer)?, |_| Ok(()))?;
+        let name = format!("{BLOBS}{digest}");
         // The worker says that such a layer is damaged.
         if is_layout && layer.name != name {
             return Ok(None);
@@ -139,38 +180,12 @@ pub(crate) fn split(path: &Path, digest_cache: &DigestCache) -> Result<Option<Sp
         for listed in saved_layers(&mut manifest).filter(|listed| **listed == layer.name) {
             *listed = name.as_str().into();
         }
-        positions.insert(blob, layer.position);
+        positions.insert(Blob { digest, size_bytes }, layer.position);
     }
     // A worker knows an image by its first entries.
     rest.sort_by_key(|member| ![SAVED_MANIFEST, "oci-layout"].contains(&member.name.as_str()));
-    let archive = archive_of(&file, &rest, &manifest).map_err(failed)?;
+    let archive = archive_of(file, &rest, &manifest)?;
     Ok(Some(SplitImage { archive, layers: positions }))
-}
-
-fn blobs_of(
-    path: &Path,
-    file: &File,
-    layers: &[&Member],
-    digest_cache: &DigestCache,
-) -> Result<Vec<Blob>, Error> {
-    let stamp = digest_cache.stamp(path, &file.metadata().map_err(|error| unreadable(path, &error))?);
-    let mut key = new_key();
-    key.field(b"/image layers");
-    key.field(&stamp.to_bytes());
-    let read = |file: &mut File, _| {
-        let mut record = Vec::new();
-        for layer in layers {
-            let (size_bytes, digest) = digest_of(&mut content(file, layer)?, |_| Ok(()))?;
-            record.extend(encoded(Blob { digest, size_bytes }));
-        }
-        Ok(record)
-    };
-    let record = digest_cache.recall(key, || {
-        let (record, found) = read_stamped(path, read).map_err(|error| unreadable(path, &error))?;
-        Ok::<_, Error>((record, found == Some(stamp)))
-    })?;
-    let mut left = record.as_slice();
-    layers.iter().map(|_| decoded(&mut left).ok_or_else(damaged)).collect()
 }
 
 fn archive_of(file: &File, members: &[&Member], manifest: &Value) -> io::Result<Vec<u8>> {
