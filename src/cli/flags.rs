@@ -9,6 +9,7 @@ use grey_client::files::local_inputs::Reading;
 use grey_client::files::local_inputs::is_set;
 use grey_client::submission::env_file::EnvFile;
 use grey_client::submission::prepare::{Mode, Preparation, answer_to_all};
+use grey_request::StageRange;
 use grey_taskfile::{ENVIRONMENT_SUBJECT, FlaggedTask, ProjectDefaults};
 
 use super::output::Output;
@@ -69,6 +70,23 @@ impl ReadingArguments {
     ) -> Result<Preparation<'a>, Error> {
         let plain = self.ignored.preparation(target)?;
         Ok(Preparation { reading: self.settings(), results, env_file: self.env_file(), mode, ..plain })
+    }
+}
+
+/// The stages of a pipeline that run.
+#[derive(clap::Args)]
+pub struct StageArguments {
+    /// Run only this stage and those that depend on it; may be repeated. Earlier stages give the files of their last run
+    #[arg(long, value_name = "STAGE", help_heading = grey_taskfile::JOB_SUBJECT)]
+    from: Vec<String>,
+    /// Run only this stage and those on which it depends; may be repeated
+    #[arg(long, value_name = "STAGE", help_heading = grey_taskfile::JOB_SUBJECT)]
+    until: Vec<String>,
+}
+
+impl StageArguments {
+    pub fn range(&self) -> StageRange {
+        StageRange { from: self.from.clone(), until: self.until.clone() }
     }
 }
 

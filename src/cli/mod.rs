@@ -15,6 +15,7 @@ mod no_start;
 mod output;
 #[cfg(feature = "hosting")]
 mod start;
+mod task_flags;
 mod usage;
 
 use std::ffi::OsString;

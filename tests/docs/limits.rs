@@ -102,6 +102,15 @@ fn jobs() -> Vec<Row> {
         ("a name, and a label's key or value", size(limits::NAME_BYTES)),
         ("an idempotency key", size(limits::KEY_BYTES)),
         ("URL of a webhook", size(limits::WEBHOOK_URL_BYTES)),
+        (
+            "the flags of a command as a task file, if the job is to be published",
+            size(limits::DESCRIPTION_BYTES),
+        ),
+        ("a file of metrics", size(grey_api::metrics::MAX_FILE_BYTES)),
+        ("files of metrics of one task", count(grey_api::metrics::MAX_FILES)),
+        ("metrics of one task", count(grey_api::metrics::MAX_METRICS)),
+        ("rows of a table of runs", count(grey_api::comparison::MAX_ROWS)),
+        ("its rows times its columns", count(grey_api::comparison::MAX_CELLS)),
         ("size of a schedule's job, without its inputs", size(limits::SCHEDULE_BYTES)),
     ]
 }

@@ -7,6 +7,7 @@ pub mod live_output;
 pub mod logs;
 pub mod paging;
 pub mod result_table;
+pub mod runs;
 mod streams;
 mod transcript;
 pub mod width;

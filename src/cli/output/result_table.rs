@@ -1,7 +1,7 @@
 //! The results of a job as one table in CSV.
 
 use grey_api::Client;
-use grey_api::result_table::{MAX_COLUMNS, MAX_LINES, ResultTable};
+use grey_api::result_table::{MAX_COLUMNS, ResultTable};
 use grey_client::Reporter;
 use grey_client::connection::names::Selection;
 use grey_client::error::Error;
@@ -35,7 +35,7 @@ pub async fn print_csv(
     }
     if table.is_partial() {
         output.note(&format!(
-            "the table has only text of up to {MAX_LINES} lines and 4 KiB, in up to {MAX_COLUMNS} columns; --results fetches all output"
+            "the table lacks binary output, files above 4 KiB, or columns beyond {MAX_COLUMNS}; --results fetches all output"
         ));
     }
     Ok(())

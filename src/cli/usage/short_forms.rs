@@ -58,6 +58,7 @@ pub fn expanded(command: &Command, arguments: &[OsString], unknown: &str) -> Opt
             return Some(before.iter().cloned().chain(["--version".into()]).collect());
         }
         ("jobs", _) => ["job", "list"],
+        ("compare" | "publish", _) => ["job", unknown],
         ("logs" | "status" | "result" | "proof" | "wait" | "cancel" | "timeout", Some(noun)) => {
             [noun, unknown]
         }
@@ -116,7 +117,9 @@ pub fn argument_advice(command: &Command, arguments: &[OsString], unknown: &str)
             let line: String = words.join(" ").chars().take(MAX_SHOWN_CHARS).collect();
             format!("`grey submit` takes one task file; for one command: grey run {line}")
         }
-        ("submit" | "run", "--array" | "--parallel" | "--jobs" | "--count") => {
+        ("run", "--array" | "--jobs" | "--count") => "`--each n=1..100` runs a command for each value of {n}".to_owned(),
+        ("submit", "--each") => "`each = { grid = { lr = [0.1, 0.01] } }` in a task makes it a sweep".to_owned(),
+        ("submit", "--array" | "--parallel" | "--jobs" | "--count") => {
             "`count`, `each` and `parallel` of a task file make and limit arrays: grey submit job.yaml"
                 .to_owned()
         }

@@ -2,6 +2,7 @@
 
 pub mod atomic_file;
 pub mod backoff;
+pub mod escapes;
 pub mod pattern;
 pub mod shell;
 pub mod suggest;

@@ -1,6 +1,8 @@
 //! The names of Grey's environment variables, with the text of `docs/reference/environment.md`. A variable that only
 //! stands for an option of a server or a worker is declared with that option.
 
+pub mod shell;
+
 /// The name of a variable, and its meaning in Markdown.
 pub type Row = (&'static str, &'static str);
 

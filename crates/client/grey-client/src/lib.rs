@@ -27,6 +27,7 @@ mod text;
 pub mod units;
 pub mod waiting;
 
+pub use grey_files::SWEEP_RESULTS;
 pub use notice::{Notice, NoticeKind, Severity};
 pub use reporter::{Bar, Listener, Progress, Reporter};
 pub use text::harmless;

@@ -34,7 +34,7 @@ use crate::privacy::Privacy;
 use crate::reading::{changed, check_size, digest_of, unnamed, unreadable};
 use crate::sent::{Originals, PathContent, SentFiles};
 use crate::times::{Times, modified_ns, order_of};
-use crate::used::{OtherReads, SentDirectory, UsedEntry};
+use crate::used::{OtherReads, SentDirectory};
 
 /// Maximum number of files that a command passes to a task.
 const MAX_FILES: usize = 1_024;
@@ -455,31 +455,10 @@ impl Inputs {
     /// The paths of a project's entries, if it was read.
     pub fn paths_of(&self, project: &Path) -> Option<BTreeSet<Vec<u8>>> {
         let used = self.local.used.borrow();
-        let entries = used.directories.get(&SentDirectory::whole(project, Purpose::Project))?;
-        Some(entries.iter().map(|(path, _)| path.clone()).collect())
-    }
-
-    /// A digest of the project that a task gets, without the files that have the digest `left_out`.
-    pub fn digest_of_project_without(&self, task: &TaskRequest, left_out: Option<Digest>) -> Option<Digest> {
-        let (top, part) = self.project_of(task)?;
-        let used = self.local.used.borrow();
+        let is_whole = |sent: &SentDirectory| sent.part.only.is_none() && sent.part.outputs.is_empty();
         let mut projects = used.directories.iter().filter(|(sent, _)| sent.purpose == Purpose::Project);
-        let (_, entries) = projects.find(|(sent, _)| sent.top == top && sent.part == part)?;
-        let mut hash = grey_proof::StreamDigest::new();
-        for (path, entry) in entries {
-            let content = match entry {
-                UsedEntry::File { blob, .. } if Some(blob.digest) == left_out => continue,
-                UsedEntry::File { blob, .. } => blob.digest,
-                UsedEntry::Link => {
-                    let link = top.join(&*String::from_utf8_lossy(path));
-                    Digest::of(link.read_link().ok()?.as_os_str().as_encoded_bytes())
-                }
-                UsedEntry::Directory => Digest::ZERO,
-            };
-            hash.update(&Digest::of(path).0);
-            hash.update(&content.0);
-        }
-        Some(hash.finish().1)
+        let (_, entries) = projects.find(|(sent, _)| sent.top == project && is_whole(sent))?;
+        Some(entries.iter().map(|(path, _)| path.clone()).collect())
     }
 
     /// The paths of a project, each with whether it is a directory. It reads no file.

@@ -23,7 +23,10 @@ mod times;
 mod used;
 mod verification;
 
-pub use commit::{Checkout, CommitComparison, CommitError, Difference, Lack, convertible};
+pub use commit::{
+    Checkout, CommitComparison, CommitError, Difference, Lack, convertible, head_of, is_in_history,
+    work_tree_around,
+};
 pub use comparison::Comparison;
 pub use content::{Image, Inputs, SentFile, Upload};
 pub use digest_cache::{DigestCache, remove_old_records};

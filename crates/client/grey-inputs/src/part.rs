@@ -11,6 +11,8 @@ pub struct ProjectPart {
     /// The paths that tasks write. Such a directory stays without its content, because scripts expect it. A file that
     /// `only` names exactly is none.
     pub outputs: Vec<Pattern>,
+    /// The path of the task file. It describes the tasks and is no input, so that an edit of one keeps the others cached.
+    pub task_file: Option<String>,
 }
 
 /// The directories above a path, and the path itself.
@@ -34,7 +36,8 @@ impl ProjectPart {
         let is_selected =
             |only: &Vec<Pattern>| only.iter().any(|pattern| ProjectPart::selects(pattern, path));
         let is_named = || self.only.iter().flatten().any(|pattern| pattern.names(path));
-        self.only.as_ref().is_none_or(is_selected) && (!self.is_output(path, is_directory) || is_named())
+        let is_left_out = self.is_output(path, is_directory) || self.task_file.as_deref() == Some(path);
+        self.only.as_ref().is_none_or(is_selected) && (!is_left_out || is_named())
     }
 
     /// Whether it would have a path, or anything that its list names below that directory.

@@ -5,6 +5,7 @@
 pub mod bundle;
 mod pipe;
 pub mod proof;
+pub mod publication;
 mod saved_files;
 mod statements;
 pub mod usage;

@@ -110,7 +110,7 @@ pub(crate) fn shown_user(signed: &str) -> String {
 }
 
 /// The requirements of a reader, from flags or from a task file.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Requirements {
     pub tenant: Option<String>,
     /// The name of a Unix user.

@@ -280,6 +280,27 @@ pub struct Report {
     pub text: String,
 }
 
+impl Report {
+    /// The id of the commit that was compared.
+    pub fn commit(&self) -> Option<&str> {
+        self.document.pointer("/commit/id")?.as_str()
+    }
+
+    /// The paths of the compared files that the commit lacks.
+    pub fn files_beside_commit(&self) -> Vec<String> {
+        let paths = self.document.pointer("/commit/differences").and_then(|paths| paths.as_array());
+        paths.into_iter().flatten().filter_map(|path| path.as_str()).map(str::to_owned).collect()
+    }
+
+    /// The names of its gaps, each once.
+    pub fn gaps(&self) -> Vec<String> {
+        let gaps = self.document.get("gaps").and_then(|gaps| gaps.as_array());
+        let names =
+            BTreeSet::from_iter(gaps.into_iter().flatten().filter_map(|gap| gap.get("name")?.as_str()));
+        names.into_iter().map(str::to_owned).collect()
+    }
+}
+
 /// The members that the JSON for a proof and for a bundle share.
 #[derive(Serialize)]
 pub(crate) struct Verdict {

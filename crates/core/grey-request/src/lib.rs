@@ -1,6 +1,7 @@
 //! Requests of users, which become commands. Clients check with this code what every server checks.
 
 mod calendar;
+mod changes;
 mod devices;
 mod following;
 pub mod image;
@@ -14,12 +15,14 @@ mod placement;
 mod rejection;
 mod scripts;
 mod shell_line;
+mod stage_range;
 mod stages;
 mod submission;
 mod surroundings;
 mod task;
 
 pub use calendar::Calendar;
+pub use changes::TaskChanges;
 pub use devices::devices;
 pub use grey_core::{
     Change, DOWNLOAD_CACHE_MOUNT, Definition, GPU_MODEL_LABEL, GpuNeeds, IN_PLACE, InputDifference,
@@ -36,9 +39,10 @@ pub use placement::{named_partition, worker_set};
 pub use rejection::{placed, rejected};
 pub use scripts::script_words;
 pub use shell_line::{ShellLineError, quote_placeholders};
+pub use stage_range::{StageRange, StageRangeError};
 pub use stages::{earlier_job, stages_in_order};
 pub use submission::{
-    BUILDS_LABEL, COMMIT_LABELS, GAPS_LABELS, JobFields, LAYOUT_LABELS, TaskGroup, check_job, checked,
-    checked_as_released, listed, positions, push, submission,
+    BUILDS_LABEL, COMMIT_LABELS, GAPS_LABELS, JobFields, LAYOUT_LABELS, PROJECT_LABEL, TaskGroup, check_job,
+    checked, checked_as_released, listed, positions, push, submission,
 };
 pub use task::{TenantSettings, must_be_repeatable, uncovered_input};

@@ -26,6 +26,8 @@ pub const BUILDS_LABEL: &str = "grey.builds";
 pub const GAPS_LABELS: [&str; 4] = ["grey.gaps.1", "grey.gaps.2", "grey.gaps.3", "grey.gaps.4"];
 /// The labels by which a job remembers the layout of its results, and its grids.
 pub const LAYOUT_LABELS: [&str; 2] = ["grey.layout", "grey.grids"];
+/// The label that tells the jobs of one project from the others.
+pub const PROJECT_LABEL: &str = "grey.project";
 
 /// Consecutive equal tasks.
 pub struct TaskGroup {
@@ -84,6 +86,7 @@ pub fn listed(request: JobRequest) -> Result<(JobFields, Vec<TaskGroup>), Proble
         after_any: request.after_any,
         after_failure: request.after_failure,
         webhook: webhook(request.notify, request.notify_secret)?,
+        description: request.description,
         listed,
     };
     Ok((fields, groups))
@@ -105,6 +108,7 @@ pub struct JobFields {
     /// Jobs that must end without success first.
     pub after_failure: Vec<String>,
     pub webhook: Option<JobWebhook>,
+    pub description: Option<String>,
     pub listed: usize,
 }
 
@@ -148,6 +152,7 @@ fn converted(
         first.spec.options.after_jobs = after;
         first.spec.options.after_failure = after_failure;
         first.spec.options.webhook = fields.webhook;
+        first.spec.options.description = fields.description.map(Into::into);
     }
     Ok(Submit {
         tenant,

@@ -58,7 +58,7 @@ fn unknown(field: &str, given: &str, what: &str) -> Problem {
 }
 
 /// Sets the options of the result cache. `policy` is that of the request.
-fn use_cache(spec: &mut TaskSpec, policy: Option<&str>) -> Result<(), Problem> {
+pub(crate) fn use_cache(spec: &mut TaskSpec, policy: Option<&str>) -> Result<(), Problem> {
     let is_cached = match policy {
         None | Some("off") => false,
         Some("on" | "strict") => spec.work().uncovered_input().is_none(),

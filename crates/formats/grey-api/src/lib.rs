@@ -6,11 +6,13 @@ mod bucket_parts;
 mod call;
 mod client;
 mod code_login;
+pub mod comparison;
 mod diagnosis;
 mod exec;
 mod form;
 pub mod health;
 pub mod items;
+pub mod metrics;
 mod next_task;
 mod openapi;
 mod problem;
@@ -89,7 +91,9 @@ pub use types::jobs::overview::{JobTally, JobTimeline, JobWarnings, TallyPart, T
 pub use types::jobs::queue::{
     Cancellation, OwnershipSetting, Queue, QueueSetting, QueuedJob, RunningTask, StoppedAttempt,
 };
+pub use types::jobs::rerun::{JobDescription, RerunRequest};
 pub use types::jobs::resources::TaskResources;
+pub use types::jobs::runs::{Metric, Run, RunList, RunsRequest};
 pub use types::jobs::verification::{
     Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VERIFIES_LABEL,
     VerdictCounts, VerificationsRequested, VerifiedResult, VerifyRequest, VerifyTasksRequest,

@@ -1,5 +1,6 @@
 //! A job and the reruns of some of its tasks, as one set of results.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Client, ClientError, ErrorCode, JobStatus, TaskStatus, calls};
@@ -9,7 +10,7 @@ pub const RERUN_LABEL: &str = "grey.rerun-of";
 const PAGE_JOBS: u64 = 100;
 const PAGE_TASKS: u64 = 1_000;
 
-fn number_of(job: &str) -> u64 {
+pub(crate) fn number_of(job: &str) -> u64 {
     job.trim_start_matches('j').parse().unwrap_or_default()
 }
 
@@ -94,37 +95,41 @@ fn identity(task: &TaskStatus) -> (String, Option<String>, Option<u32>, Vec<Stri
 }
 
 /// Puts the tasks of a rerun in the places of those that they repeat.
-fn merged(mut tasks: Vec<TaskStatus>, rerun: Vec<TaskStatus>) -> Vec<TaskStatus> {
+pub(crate) fn merged<T: Borrow<TaskStatus>>(mut tasks: Vec<T>, rerun: Vec<T>) -> Vec<T> {
     if tasks.is_empty() {
         return rerun;
     }
     let mut places = BTreeMap::<_, Vec<usize>>::new();
     for (place, task) in tasks.iter().enumerate() {
-        places.entry(identity(task)).or_default().push(place);
+        places.entry(identity(task.borrow())).or_default().push(place);
     }
-    let mut new = BTreeMap::<String, Vec<TaskStatus>>::new();
+    let mut new = BTreeMap::<String, Vec<T>>::new();
     for again in rerun {
-        let open = places.entry(identity(&again)).or_default();
+        let status: &TaskStatus = again.borrow();
+        let open = places.entry(identity(status)).or_default();
         let distance = |place: &usize| {
-            tasks.get(*place).map(|earlier| (earlier.index != again.index, earlier.state == "completed"))
+            let earlier: &TaskStatus = tasks.get(*place)?.borrow();
+            Some((earlier.index != status.index, earlier.state == "completed"))
         };
         let best = open.iter().enumerate().min_by_key(|(_, place)| distance(place)).map(|(number, _)| number);
         match best.and_then(|number| tasks.get_mut(open.remove(number))) {
             // A rerun that was called off takes no result away.
-            Some(earlier) if earlier.state == "completed" && again.state == "cancelled" => {}
+            Some(earlier) if T::borrow(earlier).state == "completed" && status.state == "cancelled" => {}
             Some(earlier) => *earlier = again,
-            None => new.entry(again.name.clone()).or_default().push(again),
+            None => new.entry(status.name.clone()).or_default().push(again),
         }
     }
     // One task has stood for each array that never got its items.
-    let has_items =
-        |name: &String| new.get(name).is_some_and(|tasks| tasks.iter().all(|task| task.item.is_some()));
+    let has_items = |name: &String| {
+        new.get(name).is_some_and(|tasks| tasks.iter().all(|task| task.borrow().item.is_some()))
+    };
     tasks.retain(|task| {
+        let task: &TaskStatus = task.borrow();
         task.item.is_some() || task.attempt > 0 || task.state == "completed" || !has_items(&task.name)
     });
     let mut all = Vec::new();
     for task in tasks.into_iter().rev() {
-        all.extend(new.remove(&task.name).into_iter().flatten().rev());
+        all.extend(new.remove(&task.borrow().name).into_iter().flatten().rev());
         all.push(task);
     }
     all.reverse();

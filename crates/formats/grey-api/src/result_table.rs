@@ -3,15 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::items::columns_of;
-use crate::{Client, ClientError, EndedTasksRequest, SmallContent, TaskStatus, calls};
+use crate::{Client, ClientError, EndedTasksRequest, SmallContent, StreamName, TaskStatus, calls};
 
 /// The most columns for items, and for output files.
 pub const MAX_COLUMNS: usize = 512;
 
 /// The most lines of an output in a cell.
 pub const MAX_LINES: usize = 20;
+
+/// The most bytes of an output in a cell.
+pub const MAX_BYTES: u64 = 4 * 1024;
+
+/// The sign before the end of an output that is too long for its cell.
+pub const CUT_MARK: char = '…';
+
+/// Logs whose ends are fetched at the same time.
+const CONCURRENT_LOGS: usize = 16;
 
 const OF_TASK: [&str; 3] = ["task", "name", "index"];
 const OF_RESULT: [&str; 6] = ["state", "outcome", "exit_code", "duration_s", "cached_from", "stdout"];
@@ -43,11 +53,49 @@ impl Columns {
     }
 }
 
-/// Short output that is text, without its last line end.
+/// The last bytes of an output as text. `is_cut` tells whether it has earlier ones. `None` for binary data.
+pub fn text_of_end(bytes: &[u8], is_cut: bool) -> Option<&str> {
+    // The cut can fall within a character.
+    let is_inner_byte = |byte: &&u8| is_cut && **byte & 0xc0 == 0x80;
+    let start = bytes.iter().take(3).take_while(is_inner_byte).count();
+    let text = core::str::from_utf8(bytes.get(start..)?).ok()?;
+    Some(text).filter(|text| !text.contains('\0'))
+}
+
+/// The last lines of a text, without the final line end. They follow [`CUT_MARK`] if they are not all of the output.
+pub fn last_lines(text: &str, is_cut: bool, max_lines: usize) -> String {
+    let text = text.trim_end_matches(['\n', '\r']);
+    match text.rmatch_indices('\n').nth(max_lines.saturating_sub(1)) {
+        Some((end, _)) => format!("{CUT_MARK}{}", text.get(end + 1..).unwrap_or_default()),
+        None if is_cut => format!("{CUT_MARK}{text}"),
+        None => text.to_owned(),
+    }
+}
+
+fn cell(bytes: &[u8], is_cut: bool) -> Option<String> {
+    text_of_end(bytes, is_cut).map(|text| last_lines(text, is_cut, MAX_LINES))
+}
+
+/// The cell of a small output, which a response has in Base64.
 fn text(base64: &str) -> Option<String> {
-    let text = String::from_utf8(base64::engine::general_purpose::STANDARD.decode(base64).ok()?).ok()?;
-    (!text.contains('\0') && text.lines().count() <= MAX_LINES)
-        .then(|| text.trim_end_matches(['\n', '\r']).to_owned())
+    cell(&base64::engine::general_purpose::STANDARD.decode(base64).ok()?, false)
+}
+
+/// The cell of a standard output that is too large for the list of results.
+async fn end_of_stdout(client: &Client, task: &TaskStatus) -> Result<Option<String>, ClientError> {
+    let Some(result) = task.last_result() else { return Ok(None) };
+    let offset = result.stdout.size_bytes.saturating_sub(MAX_BYTES);
+    if offset == 0 {
+        return Ok(None);
+    }
+    let end =
+        calls::get_task_logs(&task.id).stream(StreamName::Stdout).attempt(result.attempt).offset(offset);
+    match client.call(end).await {
+        Ok(bytes) => Ok(cell(&bytes, true)),
+        // The log has expired or is deleted, and the table says that it lacks output.
+        Err(ClientError::Refused(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// A row for each task. Its columns follow from the rows.
@@ -80,21 +128,24 @@ impl ResultTable {
                 break;
             }
         }
-        for task in tasks {
+        let requests = Vec::from_iter(tasks.iter().map(|task| end_of_stdout(client, task)));
+        let ends: Vec<Option<String>> =
+            stream::iter(requests).buffered(CONCURRENT_LOGS).try_collect().await?;
+        for (task, end) in tasks.into_iter().zip(ends) {
             let content = contents.remove(&task.id).unwrap_or_default();
-            self.add(task, content);
+            self.add(task, content, end);
         }
         Ok(())
     }
 
-    /// Whether an output is no short text, or there are too many columns.
+    /// Whether an output is binary or a large file, or there are too many columns.
     pub fn is_partial(&self) -> bool {
         self.left_out > 0 || self.items.has_lost || self.files.has_lost
     }
 
-    fn add(&mut self, task: TaskStatus, content: SmallContent) {
+    fn add(&mut self, task: TaskStatus, content: SmallContent, end_of_stdout: Option<String>) {
         let result = task.last_result();
-        let stdout = content.stdout.as_deref().and_then(text);
+        let stdout = content.stdout.as_deref().and_then(text).or(end_of_stdout);
         let count = result.map_or(0, |result| result.files.len());
         let mut files: Vec<_> =
             content.files.iter().filter_map(|(path, content)| Some((path.clone(), text(content)?))).collect();
@@ -142,5 +193,20 @@ impl ResultTable {
             parts.iter_mut().zip(widths).for_each(|(cells, width)| cells.resize(width, String::new()));
             parts.concat()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cell_of_a_long_output_has_its_end_behind_a_mark() {
+        let lines = |count: usize| String::from_iter((1..=count).map(|number| format!("{number}\n")));
+        assert_eq!(cell(lines(20).as_bytes(), false).unwrap(), lines(20).trim_end());
+        let long = cell(lines(21).as_bytes(), false).unwrap();
+        assert!(long.starts_with("…2\n3\n") && long.ends_with("\n21"), "{long}");
+        assert_eq!(cell(&"äb\n".as_bytes()[1..], true).unwrap(), "…b");
+        assert_eq!([cell(b"\xa4b", false), cell(b"a\0", false)], [None, None]);
     }
 }

@@ -16,6 +16,8 @@ pub const PERSONAL_FILE: &str = "grey-project.local.toml";
 pub const LEAVE: &str = "$leave ";
 /// The directory among the results for the versions that cannot have their own path.
 pub const KEPT: &str = "grey-kept";
+/// The directory of a project to which sweeps fetch their results, unless an option names another one.
+pub const SWEEP_RESULTS: &str = "grey-results";
 /// The directories in [`KEPT`] for the files that a task has written to its home, and beside its working directory.
 pub const KEPT_HOME: &str = "home";
 pub const KEPT_OUTSIDE: &str = "outside";
@@ -57,7 +59,7 @@ pub fn is_rebuildable(directory: &Path) -> bool {
 
 /// Whether a tool has made a directory for itself, so that no task needs an empty copy of it.
 pub fn is_of_tool(directory: &Path) -> bool {
-    directory.ends_with(KEPT) || is_rebuildable(directory)
+    directory.ends_with(KEPT) || directory.ends_with(SWEEP_RESULTS) || is_rebuildable(directory)
 }
 
 /// The verdict of the rules about an entry. The entries of a directory inherit it.

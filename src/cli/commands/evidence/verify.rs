@@ -1,19 +1,21 @@
-//! `grey verify`: the offline check of a proof or a bundle.
+//! `grey verify`: the offline check of a proof, a bundle or a publication.
 
 use std::path::{Path, PathBuf};
 
 use clap::builder::PossibleValuesParser;
 use grey_api::UsageReport;
+use grey_api::comparison::Table;
 use grey_client::Reporter;
 use grey_client::connection::session::Target;
 use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::files::root;
 use grey_proof::{Digest, ExecutionEvidence, RootFile, Salt};
 use grey_request::{SandboxLevel, Tier};
+use grey_verify::publication::Publication;
 use grey_verify::{Gap, PipeCopy, Report, Requirements, Strictness, bundle, proof, usage};
 
 use crate::cli::commands::operate::{prices, tenant_usage};
-use crate::cli::output::Output;
+use crate::cli::output::{Output, runs};
 
 const TRUST_SUBJECT: &str = "Whom to trust";
 const COMPARE_SUBJECT: &str = "Comparisons";
@@ -23,6 +25,7 @@ const COMPARE_SUBJECT: &str = "Comparisons";
 #[command(after_help = "\
 Examples:
   grey cluster root > root.json                       on the cluster, once
+  grey verify ../study --root root.json               in a clone: a directory of `grey job publish`
   grey verify --root root.json proof.json             anywhere, without a network
   grey verify --root root.json --stdout out.txt --results plots proof.json
   grey verify --root root.json --quorum 2 proof.json  at least two servers must have signed the log's root
@@ -30,10 +33,11 @@ Examples:
   grey verify --root root.json --reproduced 2 job.bundle
   grey verify --root root.json bill.jsonl             a bill of `grey tenant usage --bill`: its sums and its cost
 
-The root is never taken from the proof. With --task-file, everything must be compared and all tasks must have succeeded.
+The root is never taken from the proof or the publication. With a publication or --task-file, everything must be
+compared and all tasks must have succeeded.
 Exit status: 0 all checks pass, 1 a check fails, 2 a file cannot be read or your clone has not fetched it.")]
 pub struct VerifyArguments {
-    /// The proof, a bundle, a bill, or a file with one proof per line
+    /// The proof, a bundle, the directory of a publication, a bill, or a file with one proof per line
     #[arg(value_name = "PROOF")]
     proof: PathBuf,
     /// Root file to trust [default: the local cluster's]
@@ -62,10 +66,8 @@ pub struct VerifyArguments {
     /// [default: on with --task-file]
     #[arg(long, help_heading = COMPARE_SUBJECT)]
     strict: bool,
-    /// Accept the gap that the verdict calls by this name, and no other
-    #[arg(long, value_name = "GAP", value_delimiter = ',', hide_possible_values = true, help_heading = COMPARE_SUBJECT)]
-    #[arg(value_parser = PossibleValuesParser::new(Gap::NAMES.map(|(_, name)| name)))]
-    allow: Vec<String>,
+    #[command(flatten)]
+    allow: AllowArgument,
     /// Accept every gap, also those behind which an author can hide a false result
     #[arg(long, conflicts_with_all = ["strict", "allow"], help_heading = COMPARE_SUBJECT)]
     allow_partial: bool,
@@ -78,11 +80,11 @@ pub struct VerifyArguments {
     /// Task file whose commands and files to compare with those of a bundle
     #[arg(long, value_name = "FILE", help_heading = COMPARE_SUBJECT)]
     task_file: Option<PathBuf>,
-    /// Read the task file and the tracked inputs from this commit of its repository
-    #[arg(long, value_name = "REV", requires = "task_file", help_heading = COMPARE_SUBJECT)]
+    /// Read the task file and the tracked inputs from this commit of its repository [default: that of a publication]
+    #[arg(long, value_name = "REV", help_heading = COMPARE_SUBJECT)]
     commit: Option<String>,
     /// Look up the task file's images in their registries. Without this option, no registry is contacted
-    #[arg(long, requires = "task_file", help_heading = COMPARE_SUBJECT)]
+    #[arg(long, help_heading = COMPARE_SUBJECT)]
     resolve_images: bool,
     /// Read the task file without its project's grey-project.toml [env: GREY_NO_DEFAULTS=1]
     #[arg(long, requires = "task_file", help_heading = COMPARE_SUBJECT)]
@@ -96,6 +98,21 @@ pub struct VerifyArguments {
     /// Secret salt of the execution key, which proofs of version 2 need
     #[arg(long, value_name = "SALT", requires = "exec_key", help_heading = COMPARE_SUBJECT)]
     exec_salt: Option<Salt>,
+}
+
+#[derive(clap::Args)]
+pub struct AllowArgument {
+    /// Accept the gap that the verdict calls by this name, and no other
+    #[arg(long, value_name = "GAP", value_delimiter = ',', hide_possible_values = true, help_heading = COMPARE_SUBJECT)]
+    #[arg(value_parser = PossibleValuesParser::new(Gap::NAMES.map(|(_, name)| name)))]
+    allow: Vec<String>,
+}
+
+impl AllowArgument {
+    fn strictness(&self) -> Strictness {
+        let allowed = Gap::NAMES.into_iter().filter(|(_, name)| self.allow.iter().any(|given| given == name));
+        Strictness::allowing(allowed.map(|(gap, _)| gap))
+    }
 }
 
 /// The given root file, or that of the local cluster.
@@ -129,19 +146,74 @@ fn usage_tables(report: &UsageReport) -> String {
     format!("{}\n{prices}", tenant_usage::shown(report, None))
 }
 
+fn narrow_table(table: &Table) -> String {
+    runs::text(table, false)
+}
+
+/// The top of the work tree around the current directory.
+pub fn clone_here() -> Result<PathBuf, Error> {
+    grey_inputs::work_tree_around(Path::new(".")).ok_or_else(|| {
+        Error::usage("this directory is not in a Git work tree")
+            .hint("run the command in a clone of the study's repository")
+    })
+}
+
+/// The publication that the arguments name, if they name one. Refuses the flags that do not go with that answer.
+fn publication_of(arguments: &VerifyArguments) -> Result<Option<Publication>, Error> {
+    if !Publication::is_at(&arguments.proof) {
+        if arguments.task_file.is_none() && (arguments.commit.is_some() || arguments.resolve_images) {
+            return Err(Error::usage("--commit and --resolve-images need --task-file, or a publication"));
+        }
+        return Ok(None);
+    }
+    if arguments.task_file.is_some() {
+        return Err(Error::usage("a publication names its own task file").hint("leave out --task-file"));
+    }
+    let publication = Publication::read(&arguments.proof)?;
+    if let Some(root) = &arguments.root {
+        publication.must_not_have(root)?;
+    }
+    Ok(Some(publication))
+}
+
+/// The verdict that a reader with a clone of this repository will get.
+pub fn check_before_publishing(
+    publication: &Publication,
+    root: &RootFile,
+    allow: &AllowArgument,
+    output: &Output,
+) -> Result<Report, Error> {
+    let comparisons = bundle::Comparisons {
+        task_file: None,
+        results: None,
+        evidence: Vec::new(),
+        quorum: None,
+        requirements: &Requirements::default(),
+        strictness: Some(allow.strictness()),
+        commit: Some(&publication.commit),
+        is_verbose: false,
+        resolves_images: false,
+        no_defaults: false,
+        publication: None,
+        show_table: narrow_table,
+    };
+    publication.verify(&clone_here()?, root, comparisons, output)
+}
+
 /// Chooses the check by the kind of the file, and refuses the flags that do not apply to it.
 fn check(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) -> Result<Report, Error> {
-    if arguments.proof.is_dir() {
+    let publication = publication_of(arguments)?;
+    if publication.is_none() && arguments.proof.is_dir() {
         let directory = arguments.proof.display();
-        let error = Error::usage(format!("{directory} is a directory, not a proof"));
+        let error = Error::usage(format!(
+            "{directory} is a directory, not a proof, and `grey job publish` has not written it"
+        ));
         let find = format!("find {directory} -name proof.json -o -name 't[0-9]*.json'");
         return Err(
             error.hint(format!("for all tasks, with the same options: {find} | xargs -n1 grey verify"))
         );
     }
     let root = trusted_root(arguments.root.as_deref(), target, output)?;
-    let copy = PipeCopy::of(&arguments.proof)?;
-    let path = copy.as_ref().map_or(arguments.proof.as_path(), |copy| &copy.path);
     let requirements = &Requirements {
         tenant: arguments.tenant.clone(),
         user: arguments.user.clone(),
@@ -149,12 +221,11 @@ fn check(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) 
         isolation: arguments.isolation.clone(),
         reproduced: arguments.reproduced,
     };
-    let allowed =
-        Gap::NAMES.into_iter().filter(|(_, name)| arguments.allow.iter().any(|given| given == name));
-    let is_strict = arguments.strict || !arguments.allow.is_empty();
-    let strictness =
-        if is_strict { Strictness::allowing(allowed.map(|(gap, _)| gap)) } else { Strictness::partial() };
-    if bundle::is_bundle(path)? {
+    let is_strict = arguments.strict || !arguments.allow.allow.is_empty();
+    let strictness = if is_strict { arguments.allow.strictness() } else { Strictness::partial() };
+    let copy = if publication.is_some() { None } else { PipeCopy::of(&arguments.proof)? };
+    let path = copy.as_ref().map_or(arguments.proof.as_path(), |copy| &copy.path);
+    if publication.is_some() || bundle::is_bundle(path)? {
         if arguments.stdout.is_some() || arguments.exec_key.is_some() {
             return Err(Error::usage("--stdout and --exec-key compare a single proof")
                 .hint("use --results and --task-file"));
@@ -173,7 +244,12 @@ fn check(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) 
             is_verbose: arguments.verbose,
             resolves_images: arguments.resolve_images,
             no_defaults: arguments.no_defaults,
+            publication: None,
+            show_table: if output.is_wide() { |table| runs::text(table, true) } else { narrow_table },
         };
+        if let Some(publication) = &publication {
+            return publication.verify(&clone_here()?, &root, comparisons, output);
+        }
         return bundle::verify(path, &arguments.proof, &root, &comparisons, output);
     }
     let of_bundles =

@@ -27,10 +27,11 @@ use grey_taskfile::{
     JOB_SUBJECT, Prepared, RESULTS_SUBJECT, map_by_item, map_command, map_lines, map_warning,
 };
 
-use super::run::{TaskArguments, destination_of, with_options};
+use super::run::{destination_of, with_options};
 use crate::cli::flags::{ProjectArguments, ReadingArguments};
 use crate::cli::output::logs::Route;
 use crate::cli::output::{Output, logs};
+use crate::cli::task_flags::TaskArguments;
 
 /// Arguments of `grey map`.
 #[derive(clap::Args)]

@@ -27,13 +27,14 @@ use grey_client::submission::{Origin, Sent, Submission, stream};
 use grey_client::system::{block_on, interrupts};
 use grey_client::{NoticeKind, Progress, Reporter, units};
 use grey_inputs::Inputs;
-use grey_taskfile::{Context, DEFAULTS_FILE, FILES_SUBJECT, PipedFile, Prepared, ProjectDefaults};
+use grey_taskfile::{Context, DEFAULTS_FILE, FILES_SUBJECT, Overrides, PipedFile, Prepared, ProjectDefaults};
 use serde::Serialize;
 
 use super::dry_run;
 use super::job::{wait, wait_for_one_of_many};
-use crate::cli::flags::{ProjectArguments, ReadingArguments};
+use crate::cli::flags::{ProjectArguments, ReadingArguments, StageArguments};
 use crate::cli::output::Output;
+use crate::cli::task_flags::{SubmitFlags, TaskArguments};
 
 /// Arguments of `grey submit`.
 #[derive(clap::Args)]
@@ -43,6 +44,8 @@ Examples:
   grey submit job.toml --check                    print all problems of the file, and submit nothing
   grey submit job.toml --wait --results results   wait, and fetch the results
   grey submit job.toml --dry-run                  say which stages would run, and why
+  grey submit job.toml --until train -e SEED=2    run up to a stage, with another variable
+  grey submit job.toml --from train --gpu 1       run from a stage on, with other resources
   grey job rerun j7                               run the failed tasks again
   envsubst '$DATE' <job.yaml | grey submit -      a task file from a pipe
   produce | grey submit -                         any number of tasks, one per line: {\"command\": [\"true\"]}
@@ -56,7 +59,9 @@ A task file:
   [[task]]
   each = { files = \"photos/*\" }                   or range = \"1..100\", lines = \"names\", items = [...]
   command = [\"gzip\", \"{}\"]
-  outputs = [\"{}.gz\"]")]
+  outputs = [\"{}.gz\"]
+
+A flag about resources, time, the environment or the worker replaces that key in every task of the file.")]
 #[command(group = clap::ArgGroup::new("with_results").args(["wait", "dry_run"]).multiple(true))]
 pub struct SubmitArguments {
     /// Task file in TOML, YAML or JSON; or one task per line in a file named .ndjson or .jsonl. `-` reads either from
@@ -82,12 +87,16 @@ pub struct SubmitArguments {
     #[arg(long, value_name = "JOB", help_heading = "Job")]
     after_failure: Vec<String>,
     /// Use cached results for all tasks that do not set `cache` themselves; `always` includes tasks with secrets,
-    /// mounts or a network. `refresh` runs all cached tasks again, and replaces their results
-    #[arg(long, value_name = "always|refresh", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = ["on", "always", "refresh"], hide_possible_values = true, help_heading = "Job")]
+    /// mounts or a network. `refresh` runs all cached tasks again, and replaces their results. `off` caches none
+    #[arg(long, value_name = "always|refresh|off", num_args = 0..=1, require_equals = true, default_missing_value = "on", value_parser = ["on", "always", "refresh", "off"], hide_possible_values = true, help_heading = "Job")]
     cache: Option<String>,
     /// Check the file and print all problems, without submitting it; exits with 1 if there are any
     #[arg(long, conflicts_with_all = ["wait", "key"], help_heading = "Job")]
     check: bool,
+    #[command(flatten)]
+    stages: StageArguments,
+    #[command(flatten)]
+    changes: TaskArguments<SubmitFlags>,
     #[command(flatten)]
     reading: ReadingArguments,
     #[command(flatten)]
@@ -151,6 +160,13 @@ impl SubmitArguments {
         self.setting.defaults(directory_of(&self.file), output)
     }
 
+    fn overrides(&self) -> Result<Overrides, grey_inputs::Error> {
+        let mut overrides = self.changes.0.overrides(directory_of(&self.file))?;
+        overrides.cache.clone_from(&self.cache);
+        overrides.stages = self.stages.range();
+        Ok(overrides)
+    }
+
     /// Reads the task file with the defaults of its project.
     fn prepare(
         &self,
@@ -158,7 +174,8 @@ impl SubmitArguments {
         defaults: Option<&ProjectDefaults>,
         inputs: Inputs,
     ) -> Result<Prepared, grey_inputs::Error> {
-        let context = Context { defaults, cache: self.cache.as_deref(), ..Context::default() };
+        let overrides = self.overrides()?;
+        let context = Context { defaults, overrides: Some(&overrides), ..Context::default() };
         match source {
             Source::PipedFile(piped) => grey_taskfile::read_piped(piped, inputs, context),
             _ => grey_taskfile::read_in(&self.file, inputs, context),
@@ -219,6 +236,10 @@ fn check_stream_options(arguments: &SubmitArguments) -> Result<(), Error> {
     }
     if arguments.cache.is_some() {
         return Err(Error::usage("--cache needs a task file").hint("add \"cache\": true to each line"));
+    }
+    if !arguments.overrides()?.is_empty() {
+        let error = Error::usage("flags about stages and about the keys of tasks need a task file");
+        return Err(error.hint("add the keys to each line"));
     }
     if arguments.junit.is_some() {
         let error = Error::usage("--junit needs a single job, and a stream of tasks can become several");

@@ -2,6 +2,7 @@
 
 pub mod choice;
 pub mod contexts;
+pub mod job_filters;
 pub mod names;
 pub mod provided;
 pub mod retry;

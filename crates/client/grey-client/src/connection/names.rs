@@ -130,6 +130,14 @@ impl Selection {
         &self.set
     }
 
+    /// The same, or the job alone if its reruns were not looked up.
+    pub fn jobs(&self) -> JobSet {
+        if self.set.jobs.is_empty() {
+            return JobSet { jobs: vec![self.job.clone()], expired: None };
+        }
+        self.set.clone()
+    }
+
     /// The tasks of the job, or those in a state, whether or not they are selected.
     pub fn pages<'a>(&'a self, state: Option<&'a str>) -> Pages<'a> {
         Pages { selection: self, state, from: None, merged: None, has_ended: false }

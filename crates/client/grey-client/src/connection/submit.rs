@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
 
-use grey_api::{Client, ClientError, JobCreated, JobRequest, Reason, TaskRequest, calls};
+use grey_api::{Client, ClientError, JobCreated, JobRequest, Reason, calls};
 
 use super::names::{Names, Purpose, kind_of_id};
 use super::retry::{again, has_ended};
@@ -63,7 +63,7 @@ pub async fn submit_job(
             // The servers are of 0.5.0.
             Err(error) if has_hints && is_unknown_field(&error) => {
                 has_hints = false;
-                request.to_mut().tasks.iter_mut().for_each(TaskRequest::drop_hints);
+                request.to_mut().drop_hints();
             }
             Err(error) => {
                 // The client has already retried a refused request for this long.

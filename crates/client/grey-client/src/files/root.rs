@@ -18,10 +18,14 @@ pub fn read(path: &Path) -> Result<RootFile, Error> {
     })
 }
 
+/// The root file that the cluster has sent.
+pub fn decode(bytes: &[u8]) -> Result<RootFile, Error> {
+    RootFile::decode(bytes)
+        .map_err(|error| Error::failed(format!("the cluster sent an invalid root file: {error}")))
+}
+
 /// The cluster's root file. With `quorum`, it requires so many signatures of each checkpoint.
 pub fn asking(bytes: &[u8], quorum: Option<u32>) -> Result<Vec<u8>, Error> {
     let Some(quorum) = quorum else { return Ok(bytes.to_vec()) };
-    let root = RootFile::decode(bytes)
-        .map_err(|error| Error::failed(format!("the cluster sent an invalid root file: {error}")))?;
-    Ok(RootFile { checkpoint_signatures: quorum, ..root }.encode())
+    Ok(RootFile { checkpoint_signatures: quorum, ..decode(bytes)? }.encode())
 }

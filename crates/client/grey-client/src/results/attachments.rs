@@ -16,22 +16,28 @@ use crate::{NoticeKind, Reporter, harmless};
 /// A line of a bundle has 16 MiB, and JSON may double each byte of a document.
 const MAX_DOCUMENT_BYTES: usize = 7 << 20;
 
-/// The line with a job's commit, if it has one. Warns if a clean clone lacks files of the job.
-pub(super) fn of_commit(labels: &BTreeMap<String, String>, reporter: &dyn Reporter) -> Vec<u8> {
+/// The line with a job's commit, if it has one.
+pub(super) fn of_commit(labels: &BTreeMap<String, String>) -> Vec<u8> {
     let mut line = Vec::new();
-    let Some((claim, differences)) = Claim::of_labels(labels) else { return line };
+    if let Some((claim, _)) = Claim::of_labels(labels) {
+        BundleWriter::attachment(commit::ATTACHMENT, &claim.to_string(), &mut line);
+    }
+    line
+}
+
+/// Names that commit. Warns if a clean clone lacks files of the job.
+pub(super) fn note_commit(labels: &BTreeMap<String, String>, reporter: &dyn Reporter) {
+    let Some((claim, differences)) = Claim::of_labels(labels) else { return };
     let commit = &claim.commit;
     match claim.files {
         Files::Same => reporter.note(&format!("the job's files are those of commit {commit}")),
-        Files::SameInputs => reporter.notify(NoticeKind::WeakEvidence, &format!("warning: commit {commit} has the job's inputs, but a reader also needs a task file for it")),
+        Files::SameInputs => reporter.notify(NoticeKind::WeakEvidence, &format!("warning: commit {commit} has the job's inputs, but a reader also needs a task file for it; `grey job publish` writes one")),
         Files::Differ => reporter.notify(NoticeKind::WeakEvidence, &format!(
             "warning: a clean clone will not verify, because the job's files differed from commit {commit}: {}. \
              Commit or remove them and submit again, or give them to the reader",
             harmless(differences)
         )),
     }
-    BundleWriter::attachment(commit::ATTACHMENT, &claim.to_string(), &mut line);
-    line
 }
 
 /// A blob of at most `max_bytes`. The inner `None` stands for a larger one.

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use grey_api::{Client, ErrorCode, calls};
+use grey_api::{Client, ErrorCode, JobStatus, calls};
 use grey_environment::{DISCLOSED_INPUTS, REPORT_FILE};
 use grey_proof::provenance::{BundleEntry, BundleHeader, BundleReader, BundleWriter, InputKind};
 use grey_proof::{Digest, Flag};
@@ -51,8 +51,12 @@ pub async fn tasks_of_job(client: &Client, job: &str, reporter: &dyn Reporter) -
         let text = format!("a reviewer with a clone could not verify this job: {gaps}");
         reporter.notify(NoticeKind::WeakEvidence, &crate::harmless(&text));
     }
+    task_ranges(client, &status).await
+}
+
+async fn task_ranges(client: &Client, status: &JobStatus) -> Result<Vec<Tasks>, Error> {
     let mut runs: Vec<Tasks> = Vec::new();
-    for stage in client.call(calls::list_job_stages(job)).await?.stages {
+    for stage in client.call(calls::list_job_stages(&status.id)).await?.stages {
         let first = number_of(&stage.first_task)?;
         match runs.last_mut() {
             Some((earlier, count)) if *earlier + *count == first => *count += stage.tasks,
@@ -179,13 +183,24 @@ impl Contents {
     }
 }
 
-/// Writes the bundle of some tasks.
-pub async fn save_bundle(
+/// Writes the bundle of a job for a command that verifies it, and so learns of its weaknesses from the verdict.
+pub async fn save_for_publication(
     client: &Client,
-    tasks: Vec<Tasks>,
-    (path, has_commands): (&Path, bool),
+    job: &JobStatus,
+    path: &Path,
     reporter: &dyn Reporter,
 ) -> Result<(), Error> {
+    write_bundle(client, task_ranges(client, job).await?, path, true, reporter).await.map(drop)
+}
+
+/// Returns the content of the bundle, and the labels of its job.
+async fn write_bundle(
+    client: &Client,
+    tasks: Vec<Tasks>,
+    path: &Path,
+    has_commands: bool,
+    reporter: &dyn Reporter,
+) -> Result<(Contents, BTreeMap<String, String>), Error> {
     let unwritable = |error: std::io::Error| Error::io("write", path.display(), &error);
     let (mut file, mut packed) =
         (AtomicFile::named(path)?, GzEncoder::new(Vec::new(), Compression::default()));
@@ -224,17 +239,29 @@ pub async fn save_bundle(
         contents.ask_for(run);
     }
     contents.fetch(client, has_commands, &mut write, reporter).await?;
-    let Contents { written, sealed, first_entered, first_undeclared, images, documents, .. } = contents;
     write(&failure)?;
-    write(&attachments::of_commit(&labels, reporter))?;
+    write(&attachments::of_commit(&labels))?;
     // The configuration of an image has variables and commands, too.
     if has_commands {
-        write(&attachments::of_images(client, &images, reporter).await?)?;
-        write(&attachments::of_builds(client, &documents, reporter).await?)?;
+        write(&attachments::of_images(client, &contents.images, reporter).await?)?;
+        write(&attachments::of_builds(client, &contents.documents, reporter).await?)?;
     }
     file.write(&packed.finish().map_err(unwritable)?)?;
     file.finish()?;
     reporter.progress("");
+    Ok((contents, labels))
+}
+
+/// Writes the bundle of some tasks, and warns of the things that will keep a reviewer from verifying it.
+pub async fn save_bundle(
+    client: &Client,
+    tasks: Vec<Tasks>,
+    (path, has_commands): (&Path, bool),
+    reporter: &dyn Reporter,
+) -> Result<(), Error> {
+    let (contents, labels) = write_bundle(client, tasks, path, has_commands, reporter).await?;
+    let Contents { written, sealed, first_entered, first_undeclared, .. } = contents;
+    attachments::note_commit(&labels, reporter);
     let commands = if has_commands {
         "with their commands and variables"
     } else {

@@ -51,13 +51,16 @@ pub async fn next_step(client: &Client, job: &str) -> Result<String, Error> {
     let first = client.call(calls::list_job_tasks(job).limit(1).state(state)).await?.tasks.pop();
     let result = first.as_ref().and_then(TaskStatus::last_result).filter(|_| state == "failed");
     let list = format!("grey task list --job {job} --state {state}");
+    let with_more = |flag: &str| {
+        format!("give them more with `grey job rerun {job} {flag}`; `{list}` lists all failures")
+    };
     let change = match result.map(|result| (result.outcome.as_str(), &result.task)) {
         None | Some(("infrastructure" | "interrupted", _)) => {
             return Ok(format!("{list}; grey job rerun {job}"));
         }
-        Some(("timed_out", _)) => "raise `timeout`".to_owned(),
-        Some(("out_of_memory", _)) => "raise `memory`".to_owned(),
-        Some(("output_limit", _)) => "raise `output_limit`".to_owned(),
+        Some(("timed_out", _)) => return Ok(with_more("--timeout TIME")),
+        Some(("out_of_memory", _)) => return Ok(with_more("--memory SIZE")),
+        Some(("output_limit", _)) => return Ok(with_more("--output-limit SIZE")),
         Some(("exited" | "signaled", task)) => format!("read `grey logs {task}`, fix the cause"),
         Some(_) => "fix the cause".to_owned(),
     };

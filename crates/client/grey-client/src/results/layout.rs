@@ -10,7 +10,12 @@ use grey_request::limits::NAME_BYTES;
 use grey_taskfile::Prepared;
 
 const BY_STAGE: &str = "by-stage";
+const BY_TASK: &str = "by-task";
 const TOGETHER: &str = "together";
+/// Follows the key of a task file of which a job has only some stages.
+const PART: &str = "part";
+/// Stands in the place of that key for a task file from a pipe.
+const NO_FILE: &str = "-";
 /// Stands for a list of grids that no label has room for.
 const ALL_ROWS: &str = "*";
 
@@ -30,6 +35,8 @@ pub struct Remembered {
     pub layout: Layout,
     /// Tells the job's task file from others.
     pub task_file: Option<String>,
+    /// Whether that file has further stages, whose earlier results must stay.
+    pub lacks_stages: bool,
     /// Each word has the key of a stage and the signature of its rows.
     grids: String,
 }
@@ -51,7 +58,8 @@ impl Remembered {
             Some(TOGETHER) => Layout::Together,
             _ => Layout::ByTask,
         };
-        Remembered { layout, task_file: words.next().map(str::to_owned), grids: grids.to_owned() }
+        let task_file = words.next().filter(|key| *key != NO_FILE).map(str::to_owned);
+        Remembered { layout, task_file, lacks_stages: words.next() == Some(PART), grids: grids.to_owned() }
     }
 
     /// For a grid: a text that is the same as long as the command and the inputs of its rows are. It is empty if that is
@@ -81,11 +89,22 @@ pub fn labels(prepared: &Prepared, is_map: bool) -> Vec<(String, String)> {
         return vec![(layout_label, TOGETHER.to_owned())];
     }
     // Scripts rely on a directory for each of several plain tasks.
-    if !prepared.results_by_stage || !prepared.request.tasks.iter().any(is_part_of_array_or_pipeline) {
+    if !prepared.lacks_stages && !prepared.request.tasks.iter().any(is_part_of_array_or_pipeline) {
         return Vec::new();
     }
-    let task_file = prepared.file.as_deref().map(|file| format!(" {}", key_of_task_file(file)));
-    let mut labels = vec![(layout_label, format!("{BY_STAGE}{}", task_file.unwrap_or_default()))];
+    let mut layout = if prepared.results_by_stage { BY_STAGE } else { BY_TASK }.to_owned();
+    match prepared.file.as_deref() {
+        Some(file) => layout += &format!(" {}", key_of_task_file(file)),
+        None if prepared.lacks_stages => layout += &format!(" {NO_FILE}"),
+        None => {}
+    }
+    if prepared.lacks_stages {
+        layout += &format!(" {PART}");
+    }
+    let mut labels = vec![(layout_label, layout)];
+    if !prepared.results_by_stage {
+        return labels;
+    }
     let mut words = Vec::new();
     for (stage, signature) in &prepared.grids {
         let signature = signature.map(|digest| digest.to_string()).unwrap_or_default();

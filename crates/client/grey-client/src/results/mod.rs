@@ -3,6 +3,7 @@
 mod attachments;
 pub mod bundle;
 pub mod cache;
+pub mod comparison;
 pub mod destination;
 pub mod expired;
 pub mod failures;

@@ -6,7 +6,7 @@ use grey_api::JobRequest;
 use grey_inputs::Inputs;
 use grey_request::limits::{LABELS, NAME_BYTES};
 use grey_request::{BUILDS_LABEL, GAPS_LABELS};
-use grey_taskfile::{Kind, TaskFacts};
+use grey_taskfile::{Description, Kind, Prepared, TaskFacts};
 
 use crate::environment::{Built, file_name};
 use crate::files::commit::{Claim, record_commit};
@@ -50,6 +50,21 @@ pub(super) fn record(
     ];
     gaps.extend(of_tasks.into_iter().filter(|(applies, _)| *applies).map(|(_, gap)| gap.to_owned()));
     gaps
+}
+
+/// The description of a job from a Git work tree. No other can be compared with a clone.
+pub(super) fn description(prepared: &Prepared, shell_variables: &BTreeSet<String>) -> Option<Description> {
+    let mut description = prepared.description.clone()?;
+    let directory = prepared.directory.canonicalize().ok()?;
+    let below = directory.strip_prefix(grey_inputs::work_tree_around(&directory)?).ok()?;
+    description.directory = String::from_utf8(grey_files::portable(below)).ok()?;
+    description.no_defaults = prepared.project.is_none();
+    // The description has one set of variables for all tasks.
+    if let [task] = &prepared.request.tasks[..] {
+        description
+            .add_variables(task.env.iter().filter(|(name, _)| shell_variables.contains(*name)).collect());
+    }
+    Some(description)
 }
 
 /// Gives commands the commit that [`record`] has found. A task has no `.git` in which it could look.

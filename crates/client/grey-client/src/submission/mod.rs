@@ -2,6 +2,7 @@
 
 pub mod advice;
 pub mod dry_run;
+mod earlier_stages;
 pub mod env_file;
 mod evidence;
 pub mod prepare;
@@ -15,8 +16,8 @@ use std::collections::BTreeSet;
 use grey_api::{Client, JobCreated, JobRequest, ScheduleRequest, ScheduleStatus, TaskRequest, calls};
 use grey_inputs::Inputs;
 use grey_proof::Digest;
-use grey_request::{BUILDS_LABEL, COMMIT_LABELS, GAPS_LABELS, LAYOUT_LABELS};
-use grey_taskfile::{Prepared, TaskFacts};
+use grey_request::{BUILDS_LABEL, COMMIT_LABELS, GAPS_LABELS, LAYOUT_LABELS, PROJECT_LABEL};
+use grey_taskfile::{Description, Prepared, TaskFacts};
 use prepare::Ready;
 
 use crate::Reporter;
@@ -29,12 +30,14 @@ use crate::files::local_inputs::Reading;
 use crate::files::upload;
 use crate::results::cache::restrict_cache;
 use crate::results::destination::Destination;
-use crate::results::layout;
+use crate::results::{comparison, layout};
 
 /// The command that submits a job.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     Run,
+    /// `grey run --each`.
+    Sweep,
     Map,
     Submit,
     Schedule,
@@ -52,6 +55,9 @@ pub struct Submission<'a> {
     pub results: Option<&'a Destination>,
     origin: Origin,
     facts: Vec<TaskFacts>,
+    /// The key of its task file, by which earlier jobs of that file are found.
+    task_file: Option<String>,
+    description: Option<Description>,
     shell_variables: BTreeSet<String>,
 }
 
@@ -64,11 +70,35 @@ impl<'a> Submission<'a> {
     ) -> Result<Submission<'a>, Error> {
         let environments = Environments::of(&prepared, reading)?;
         let layout_labels = layout::labels(&prepared, origin == Origin::Map);
-        let Prepared { mut request, inputs, facts, .. } = prepared;
+        let task_file = prepared.file.as_deref().map(layout::key_of_task_file);
+        // The job of `grey map` has items that no document has, and a program adds to its own.
+        let is_described = !matches!(origin, Origin::Map | Origin::Call);
+        let description =
+            if is_described { evidence::description(&prepared, &shell_variables) } else { None };
+        let Prepared { mut request, inputs, facts, project, .. } = prepared;
         if request.labels.len() + layout_labels.len() <= MAX_OTHER_LABELS {
             request.labels.extend(layout_labels);
         }
-        Ok(Submission { request, inputs, environments, results, origin, facts, shell_variables })
+        if let Some(project) = project
+            && origin != Origin::Call
+            && request.labels.len() < MAX_OTHER_LABELS
+        {
+            request
+                .labels
+                .entry(PROJECT_LABEL.to_owned())
+                .or_insert_with(|| comparison::key_of_project(&project));
+        }
+        Ok(Submission {
+            request,
+            inputs,
+            environments,
+            results,
+            origin,
+            facts,
+            task_file,
+            description,
+            shell_variables,
+        })
     }
 
     /// Adds what depends on the cluster and on the place of the results. Cache keys depend on it, so a dry run takes them, too.
@@ -98,17 +128,28 @@ impl<'a> Submission<'a> {
         reporter: &'a dyn Reporter,
     ) -> Result<Sent<'a>, Error> {
         self.complete(target, reporter);
-        let Submission { mut request, inputs, environments, results, origin, facts, shell_variables, .. } =
-            self;
+        let Submission {
+            mut request,
+            inputs,
+            environments,
+            results,
+            origin,
+            facts,
+            task_file,
+            description,
+            shell_variables,
+        } = self;
+        request.description = description.as_ref().and_then(stored_text);
         if let Some(results) = results {
             results.note_cluster(target);
             // The files of a task file land in a directory for their task or stage.
             let keeps_all = request.tasks.iter().all(TaskRequest::keeps_everything);
-            results.note_inputs(&inputs, origin != Origin::Submit && keeps_all);
+            results.note_inputs(&inputs, !matches!(origin, Origin::Submit | Origin::Sweep) && keeps_all);
             results.check().await?;
         }
         let client = connect(target, reporter).await?;
         client.act_for(request.tenant.as_deref());
+        earlier_stages::find(&mut request, task_file.as_deref(), &client, reporter).await?;
         upload::send(&inputs, &client, reporter).await?;
         let built = environments.provide(&mut request, build, target, &client, reporter).await?;
         let mut gaps = evidence::record(&mut request, &inputs, &built, reporter);
@@ -123,6 +164,19 @@ impl<'a> Submission<'a> {
         let client = if request.within_quota { client.with_retries(None) } else { client };
         Ok(Sent { client, request, built, shell_variables, inputs, target, reporter })
     }
+}
+
+/// A description as the cluster stores it. A job with a longer one runs, and cannot be published.
+pub fn stored_text(description: &Description) -> Option<String> {
+    serde_json::to_string(description)
+        .ok()
+        .filter(|text| text.len() <= grey_request::limits::DESCRIPTION_BYTES)
+}
+
+/// The description that the cluster has of a job, if this version can read it.
+pub async fn description_of(client: &Client, job: &str) -> Result<Option<Description>, Error> {
+    let stored = client.call(calls::get_job_description(job)).await?.description;
+    Ok(stored.and_then(|text| serde_json::from_str(&text).ok()))
 }
 
 /// A job whose files and environments the cluster has.
@@ -151,9 +205,15 @@ impl Sent<'_> {
     /// A digest of the job without the parts that differ between two runs of one script, as in a fresh clone.
     fn fingerprint(&self) -> String {
         let mut request = self.request.clone();
-        for label in COMMIT_LABELS.into_iter().chain(LAYOUT_LABELS).chain(GAPS_LABELS).chain([BUILDS_LABEL]) {
+        for label in COMMIT_LABELS
+            .into_iter()
+            .chain(LAYOUT_LABELS)
+            .chain(GAPS_LABELS)
+            .chain([BUILDS_LABEL, PROJECT_LABEL])
+        {
             request.labels.remove(label);
         }
+        request.description = None;
         for task in &mut request.tasks {
             task.input_times = None;
             task.time_order = None;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_api::TaskRequest;
-use grey_files::{Cause, Unsent};
+use grey_files::{Cause, SWEEP_RESULTS, Unsent};
 use grey_inputs::{Inputs, ProjectPart};
 use grey_taskfile::{Kind, Personal, Prepared};
 
@@ -62,6 +62,7 @@ pub(super) fn questions(prepared: &Prepared, env_file: Option<&Path>) -> Vec<Que
 /// Gives the answers that follow from the job, from earlier runs and from the user's own file.
 pub(super) struct Rules<'a> {
     inputs: &'a Inputs,
+    tasks: &'a [TaskRequest],
     target: &'a Target,
     is_command: bool,
     /// The files that the job declares as its outputs.
@@ -78,11 +79,25 @@ impl<'a> Rules<'a> {
         }
         Rules {
             inputs: &prepared.inputs,
+            tasks: &prepared.request.tasks,
             target,
             is_command: prepared.facts.iter().all(|facts| facts.kind == Kind::Command),
-            outputs: ProjectPart { only: None, outputs },
+            outputs: ProjectPart { outputs, ..ProjectPart::default() },
             left_bytes: MAX_UNASKED_BYTES,
         }
+    }
+
+    /// Whether a command or a script that it names may read the results of sweeps.
+    fn mentions_sweep_results(&self) -> bool {
+        self.tasks.iter().any(|task| {
+            let mut scripts = self.inputs.scripts_of(task).into_iter();
+            let names_them = |path: PathBuf| {
+                std::fs::read(path)
+                    .is_ok_and(|bytes| grey_io::text::for_search(&bytes).contains(SWEEP_RESULTS))
+            };
+            task.command.iter().any(|word| word.contains(SWEEP_RESULTS))
+                || scripts.any(|(_, path)| names_them(path))
+        })
     }
 
     pub(super) fn answer(&mut self, question: &Question) -> Result<Option<Answer>, Error> {
@@ -95,7 +110,9 @@ impl<'a> Rules<'a> {
         }
         if !self.is_command {
             let are_outputs = files.iter().all(|(path, _)| !self.outputs.has(&portable(path), false));
-            return Ok(are_outputs.then_some(Answer::Leave));
+            let are_of_sweeps = files.iter().all(|(path, _)| path.iter().any(|name| name == SWEEP_RESULTS));
+            let is_needless = are_outputs || (are_of_sweeps && !self.mentions_sweep_results());
+            return Ok(is_needless.then_some(Answer::Leave));
         }
         let size_bytes = files.iter().map(|(_, facts)| facts.len()).sum();
         let Some(left_bytes) = self.left_bytes.checked_sub(size_bytes) else { return Ok(None) };

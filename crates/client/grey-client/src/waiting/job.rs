@@ -38,14 +38,30 @@ pub async fn until_end(
     reporter: &dyn Reporter,
 ) -> Result<Option<JobStatus>, Error> {
     let mut interrupts = interrupts()?;
+    tokio::select! {
+        status = with_progress(client, job, reporter) => status.map(Some),
+        _ = interrupts.recv() => {
+            reporter.progress("");
+            reporter.note(&continues(job));
+            Ok(None)
+        }
+    }
+}
+
+fn continues(job: &str) -> String {
+    format!("{job} continues: `grey job wait {job}`, `grey job cancel {job}`")
+}
+
+/// The same for a command that handles signals itself.
+pub async fn with_progress(client: &Client, job: &str, reporter: &dyn Reporter) -> Result<JobStatus, Error> {
     // On a terminal, poll every 500 ms to update the progress.
-    let (mut wait_ms, later_ms) = if reporter.shows_progress() { (500, 500) } else { (SILENT_MS, 30_000) };
+    let mut wait_ms = if reporter.shows_progress() { 500 } else { SILENT_MS };
+    let later_ms = if reporter.shows_progress() { 500 } else { 30_000 };
     let begun = Instant::now();
     let mut bars = JobBars::default();
     let mut said = None;
     let mut tries = 0;
-    let continues = || format!("{job} continues: `grey job wait {job}`, `grey job cancel {job}`");
-    let status: JobStatus = loop {
+    loop {
         let looked = async {
             let status = client.call(calls::get_job(job).wait_ms(wait_ms)).await?;
             let is_due = begun.elapsed().as_millis() >= SILENT_MS.into();
@@ -53,43 +69,33 @@ pub async fn until_end(
             bars.refresh(client, &status, reporter).await;
             Ok::<_, ClientError>((status, reason))
         };
-        tokio::select! {
-            looked = looked => {
-                let (status, reason) = match looked {
-                    Ok(found) => found,
-                    // The next leader, or the restarted local cluster, knows the job.
-                    Err(error) => {
-                        // A refusal, such as `not_found`, does not tell that the job continues.
-                        let is_outage = error.problem().is_none_or(|problem| problem.status >= 429);
-                        let retried = await_cluster(client, &mut tries, error, reporter).await;
-                        if retried.is_err() && is_outage {
-                            reporter.note(&continues());
-                        }
-                        retried?;
-                        continue;
-                    }
-                };
-                tries = 0;
-                if status.ended {
-                    break status;
+        let (status, reason) = match looked.await {
+            Ok(found) => found,
+            // The next leader, or the restarted local cluster, knows the job.
+            Err(error) => {
+                // A refusal, such as `not_found`, does not tell that the job continues.
+                let is_outage = error.problem().is_none_or(|problem| problem.status >= 429);
+                let retried = await_cluster(client, &mut tries, error, reporter).await;
+                if retried.is_err() && is_outage {
+                    reporter.note(&continues(job));
                 }
-                wait_ms = later_ms;
-                if reporter.shows_progress() {
-                    bars.draw(&status, reason.as_deref(), reporter);
-                } else if let Some(reason) = reason.filter(|reason| said.as_ref() != Some(reason)) {
-                    reporter.note(&format!("{job} waits: {reason}"));
-                    said = Some(reason);
-                }
+                retried?;
+                continue;
             }
-            _ = interrupts.recv() => {
-                reporter.progress("");
-                reporter.note(&continues());
-                return Ok(None);
-            }
+        };
+        tries = 0;
+        if status.ended {
+            reporter.progress("");
+            return Ok(status);
         }
-    };
-    reporter.progress("");
-    Ok(Some(status))
+        wait_ms = later_ms;
+        if reporter.shows_progress() {
+            bars.draw(&status, reason.as_deref(), reporter);
+        } else if let Some(reason) = reason.filter(|reason| said.as_ref() != Some(reason)) {
+            reporter.note(&format!("{job} waits: {reason}"));
+            said = Some(reason);
+        }
+    }
 }
 
 /// Says why tasks of a finished job have failed or were cancelled, and returns the exit status.

@@ -55,7 +55,7 @@ pub(super) fn real(path: &Path) -> PathBuf {
 }
 
 impl Checkout {
-    /// Copies a commit of the repository around `task_file`.
+    /// Copies a commit of the repository around `task_file`, or around the directory of a job without one.
     ///
     /// # Errors
     /// There is no such commit, it lacks the task file, or it cannot be read.
@@ -79,7 +79,7 @@ impl Checkout {
             _directory: directory,
         };
         let tracked = checkout.copy(&mut trees, is_head)?;
-        if trees.entry(&file)?.is_none() {
+        if file != checkout.work_tree && trees.entry(&file)?.is_none() {
             let wanted = checkout.path_of(&file).unwrap_or_default();
             return Err(match checkout.lacks.iter().find(|lack| wanted.starts_with(&lack.path)) {
                 Some(lack) => CommitError::Lacking(Box::new(lack.clone())),

@@ -39,6 +39,21 @@ pub(super) fn work_tree_of(path: &Path) -> Option<&Path> {
     path.ancestors().find(|top| is_work_tree(top))
 }
 
+/// The top of the work tree around a directory.
+pub fn work_tree_around(directory: &Path) -> Option<PathBuf> {
+    Some(work_tree_of(&directory.canonicalize().ok()?)?.to_owned())
+}
+
+/// The id of the commit that is checked out.
+pub fn head_of(work_tree: &Path) -> Option<String> {
+    String::from_utf8(answer(work_tree, &["rev-parse", "--verify", "HEAD"])?).ok()
+}
+
+/// Whether the commit with this id is `HEAD`, or one before it.
+pub fn is_in_history(work_tree: &Path, id: &str) -> bool {
+    answer(work_tree, &["merge-base", "--is-ancestor", "--end-of-options", id, "HEAD"]).is_some()
+}
+
 /// The directory with the files that all work trees of a repository share.
 pub(super) fn common_directory(repository: &Path) -> Option<PathBuf> {
     let path = answer(repository, &["rev-parse", "--git-common-dir"])?;

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 pub use checkout::Checkout;
 use contents::Pair;
-pub use git::convertible;
+pub use git::{convertible, head_of, is_in_history, work_tree_around};
 use grey_directory::Blob;
 use grey_files::{Exclusions, MAX_RULES_BYTES, Purpose, is_work_tree, local_path, portable};
 use grey_io::pattern::{Hidden, name_matches};

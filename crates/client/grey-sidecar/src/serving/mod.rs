@@ -1,5 +1,6 @@
 //! The sidecar: takes the connections of its program, and answers one request at a time on each.
 
+mod comparing;
 mod connection;
 mod events;
 mod listener;
@@ -41,6 +42,7 @@ enum Call {
     Download(transfers::Download),
     Check(watch::Check),
     Save(saving::Save),
+    Compare(comparing::Compare),
 }
 
 /// The cluster of a request. Each request names it, so a new sidecar needs nothing from the one before.
@@ -130,6 +132,7 @@ async fn answer(sidecar: &Arc<Sidecar>, call: Call, body: Vec<u8>, reply: &mut R
         Call::Download(download) => reply.answer(&transfers::download(sidecar, download).await?),
         Call::Check(check) => reply.answer(&watch::check(sidecar, check).await?),
         Call::Save(save) => saving::save(sidecar, save, body, reply).await?,
+        Call::Compare(compare) => comparing::compare(sidecar, compare, reply).await?,
         Call::Exchange(_) | Call::Upload(_) => {}
     }
     Ok(())

@@ -44,6 +44,10 @@ impl CallOptions {
         Ok(CallOptions(options))
     }
 
+    pub(super) fn into_options(self) -> Options {
+        self.0
+    }
+
     /// These options of a function on top of those of its executor.
     #[must_use]
     pub fn over(self, mut executor: CallOptions) -> CallOptions {

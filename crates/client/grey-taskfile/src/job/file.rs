@@ -8,6 +8,7 @@ use grey_inputs::{Error, Inputs, read_bounded};
 use grey_io::text;
 
 use super::builder::{Builder, Context, Job, Prepared};
+use super::description::Description;
 use super::other_tools;
 use crate::keys::reader::Reader;
 use crate::keys::tables::JOB;
@@ -27,7 +28,21 @@ pub struct PipedFile {
 /// # Errors
 /// All problems of the file.
 pub fn read_piped(file: &PipedFile, inputs: Inputs, context: Context<'_>) -> Result<Prepared, Error> {
-    prepare(Path::new("-"), file.format, &file.text, inputs, context)
+    prepare(Path::new("-"), Path::new("."), file.format, &file.text, inputs, context)
+}
+
+/// Reads a task file in TOML that lies elsewhere than the `directory` at which its paths start.
+///
+/// # Errors
+/// All problems of the file.
+pub fn read_text(
+    name: &Path,
+    text: &str,
+    directory: &Path,
+    inputs: Inputs,
+    context: Context<'_>,
+) -> Result<Prepared, Error> {
+    prepare(name, directory, Format::Toml, text, inputs, context)
 }
 
 /// The error for standard input with a job of another system.
@@ -70,12 +85,14 @@ pub fn read_in(path: &Path, inputs: Inputs, context: Context<'_>) -> Result<Prep
             }
         })
     })?;
-    prepare(path, format, &text, inputs, context)
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    prepare(path, directory, format, &text, inputs, Context { file: Some(path), ..context })
 }
 
-/// Makes a job of the text of a task file. `path` is its name in errors, and its directory that of relative paths.
+/// Makes a job of the text of a task file. `path` is its name in errors, and relative paths start at `directory`.
 fn prepare(
     path: &Path,
+    directory: &Path,
     format: Format,
     text: &str,
     inputs: Inputs,
@@ -99,13 +116,21 @@ fn prepare(
             return Err(Error::failed(format!("{} cannot be read: {reason}", path.display())));
         }
     };
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut builder = Builder::new(format, directory, problems, inputs, context);
     builder.add(job);
     builder.check();
+    if let Some(error) = builder.range_error {
+        return Err(Error::usage(format!("{}: {error}", path.display())));
+    }
     builder.problems.into_result(path, text)?;
     let mut prepared = builder.prepared;
-    prepared.file = path.canonicalize().ok();
+    if let Some(file) = context.file {
+        prepared.file = file.canonicalize().ok();
+        let task_file = file.file_name().and_then(|name| name.to_str()).map(str::to_owned);
+        let mut description = Description { task_file, ..Description::default() };
+        context.overrides.inspect(|overrides| description.add_overrides(overrides));
+        prepared.description = Some(description);
+    }
     super::grids::sign(&mut prepared);
     Ok(prepared)
 }

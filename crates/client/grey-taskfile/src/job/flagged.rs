@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use grey_api::JobRequest;
+use grey_api::{JobRequest, TaskRequest};
 use grey_document::Location;
 use grey_document::problems::{Problems, shown};
 use grey_document::syntax::{self, Format};
@@ -12,17 +12,23 @@ use grey_inputs::{Error, Inputs};
 use serde_json::{Value as Json, json};
 
 use super::builder::{Builder, Context, Prepared};
+use super::description::Description;
+use super::grid_flags::{self, GridParameter};
+use super::overrides::{Overrides, hide_secrets};
 use crate::keys::flags::TaskFlag;
-use crate::keys::options::{self, OPTIONS, Options};
+use crate::keys::options::{self, Options};
 use crate::keys::shape::Shape;
 use crate::keys::tables::NEWEST_VERSION;
 use crate::project::ProjectDefaults;
+
+const TASK_HEADER: &str = "[[task]]\n";
 
 /// The values of flags, in the order in which each flag got them.
 #[derive(Default, Clone)]
 pub struct FlaggedTask {
     values: Vec<(TaskFlag, Json)>,
     paths: Vec<(TaskFlag, PathBuf)>,
+    grid: Vec<GridParameter>,
     defaults: Option<ProjectDefaults>,
     is_declared: bool,
     skips_project_files: bool,
@@ -43,6 +49,52 @@ impl FlaggedTask {
     #[must_use]
     pub fn with_defaults(self, defaults: Option<ProjectDefaults>) -> FlaggedTask {
         FlaggedTask { defaults, ..self }
+    }
+
+    /// Makes a task for each combination of these values.
+    #[must_use]
+    pub fn with_grid(self, grid: Vec<GridParameter>) -> FlaggedTask {
+        FlaggedTask { grid, ..self }
+    }
+
+    /// Refuses a parameter of the grid that the prepared job does not use.
+    ///
+    /// # Errors
+    /// There is one.
+    pub fn check_grid(&self, command: &[String], prepared: &Prepared) -> Result<(), Error> {
+        let paths = Vec::from_iter(self.paths.iter().map(|(_, path)| path.to_string_lossy()));
+        grid_flags::check_used(&self.grid, &json!([self.keys(command)?, paths]).to_string(), prepared)
+    }
+
+    /// These flags as changes to the task file in a directory.
+    ///
+    /// # Errors
+    /// They contradict each other.
+    pub fn overrides(&self, directory: &Path) -> Result<Overrides, Error> {
+        let mut options = self.keys(&[])?;
+        options.remove("command");
+        if let Some(source) = self.paths("environment").last() {
+            let is_word = ["auto", "local", "none"].iter().any(|word| source == Path::new(word));
+            let source = if is_word { source.to_owned() } else { seen_from(directory, source)? };
+            options.insert("environment".to_owned(), utf8(&source)?.into());
+        }
+        Ok(Overrides { options, ..Overrides::default() })
+    }
+
+    /// Whether a flag is about the environment.
+    pub fn chooses_packages(&self) -> bool {
+        let flags = self.values.iter().map(|(flag, _)| flag);
+        flags.chain(self.paths.iter().map(|(flag, _)| flag)).any(TaskFlag::chooses_packages)
+    }
+
+    /// The fields of a task that these flags set, apart from its environment.
+    ///
+    /// # Errors
+    /// They contradict each other.
+    pub fn changes(&self) -> Result<TaskRequest, Error> {
+        let mut others = self.clone();
+        others.values.retain(|(flag, _)| !flag.chooses_packages());
+        options::request(others.keys(&[])?).map_err(Error::usage)
     }
 
     /// Sets the flags aside that are about a task's own files, because the task only stands for its environment.
@@ -169,6 +221,11 @@ impl FlaggedTask {
         if !self.is_declared {
             task.insert("kind".to_owned(), "command".into());
         }
+        if !self.grid.is_empty() {
+            task.insert("each".to_owned(), grid_flags::each(&self.grid)?);
+            // The results of a sweep land under its name.
+            task.entry("name").or_insert_with(|| grid_flags::default_name(command).into());
+        }
         if self.skips_project_files && self.project().is_some() {
             task.insert("project_files".to_owned(), json!([]));
         }
@@ -193,7 +250,8 @@ impl FlaggedTask {
     fn check_inputs(&self) -> Result<(), Error> {
         let mut by_name: BTreeMap<PathBuf, &Path> = BTreeMap::new();
         for path in self.paths("inputs") {
-            if Location::of(path)?.is_some() {
+            let has_placeholder = !self.grid.is_empty() && path.to_string_lossy().contains('{');
+            if Location::of(path)?.is_some() || has_placeholder {
                 continue;
             }
             Inputs::must_exist(path)?;
@@ -220,7 +278,19 @@ impl FlaggedTask {
     /// Flags contradict each other, or a file cannot be read.
     pub fn prepare(&self, command: &[String], job: &JobRequest, inputs: Inputs) -> Result<Prepared, Error> {
         self.check_inputs()?;
-        prepare_document(self.document(command, job)?, self.defaults.as_ref(), inputs)
+        let mut document = self.document(command, job)?;
+        let mut prepared = prepare_document(document.clone(), self.defaults.as_ref(), inputs)?;
+        // No document can name a pipe.
+        if self.piped_stdin().is_none() {
+            // The place of a job and its webhook are no part of a study, and the URL can be a secret.
+            document.retain(|key, _| ["name", "task"].contains(&key.as_str()));
+            if let Some(Json::Object(task)) = document.get_mut("task").and_then(|tasks| tasks.get_mut(0)) {
+                hide_secrets(task);
+            }
+            prepared.description =
+                Some(Description { document: Some(self.text_of(document)?), ..Description::default() });
+        }
+        Ok(prepared)
     }
 
     /// The same job as a task file in TOML. It belongs in the current directory, where it gets the same defaults.
@@ -232,13 +302,14 @@ impl FlaggedTask {
             let error = Error::usage("a task file cannot name the standard input of this command");
             return Err(error.hint("save it to a file, and name that with --stdin"));
         }
-        let mut document = Json::from(self.document(command, job)?);
-        for option in OPTIONS {
-            if let Shape::Amount(amount) = &option.shape
-                && let Some(value) = document.pointer_mut(&format!("/task/0/{}", option.name))
-            {
-                *value = json!(value.as_u64().map(amount.written));
-            }
+        self.text_of(self.document(command, job)?)
+    }
+
+    fn text_of(&self, document: Options) -> Result<String, Error> {
+        let mut document = Json::from(document);
+        if let Some(Json::Object(task)) = document.pointer_mut("/task/0") {
+            task.remove("each");
+            *task = options::spelled(core::mem::take(task));
         }
         for input in document.pointer_mut("/task/0/inputs").and_then(Json::as_array_mut).into_iter().flatten()
         {
@@ -246,7 +317,12 @@ impl FlaggedTask {
                 *input = input.get("path").cloned().unwrap_or_default();
             }
         }
-        let text = toml::to_string(&document).map_err(|error| Error::failed(error.to_string()))?;
+        let mut text = toml::to_string(&document).map_err(|error| Error::failed(error.to_string()))?;
+        if let Some(header) = text.find(TASK_HEADER)
+            && !self.grid.is_empty()
+        {
+            text.insert_str(header + TASK_HEADER.len(), &grid_flags::each_line(&self.grid)?);
+        }
         let gap = if text.starts_with('[') { "\n" } else { "" };
         Ok(format!("version = {NEWEST_VERSION}\n{gap}{text}"))
     }
@@ -264,6 +340,10 @@ pub(super) fn prepare_document(
     let context = Context { defaults, ..Context::default() };
     let mut builder = Builder::new(Format::Toml, Path::new(""), Problems::new(&no_text), inputs, context);
     builder.add(job);
+    let is_grid = !builder.prepared.grids.is_empty();
+    if is_grid {
+        builder.check();
+    }
     if let Some(error) = builder.first_error {
         return Err(error);
     }
@@ -271,7 +351,24 @@ pub(super) fn prepare_document(
         return Err(Error::usage(problem.message));
     }
     // The notes are about the habits of task files. A shell has already expanded the words of a command.
-    Ok(Prepared { notes: Vec::new(), ..builder.prepared })
+    let mut prepared = Prepared { notes: Vec::new(), ..builder.prepared };
+    super::grids::sign(&mut prepared);
+    Ok(prepared)
+}
+
+/// The path that leads from a directory to a file.
+fn seen_from(directory: &Path, file: &Path) -> Result<PathBuf, Error> {
+    let real = |path: &Path| path.canonicalize().map_err(|error| Error::io("find", path.display(), &error));
+    let directory = real(directory)?;
+    // The file itself may be a symlink, whose name tells its kind.
+    let above = file.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let file = real(above)?.join(file.file_name().unwrap_or_default());
+    for (steps, common) in directory.ancestors().enumerate() {
+        if let Ok(below) = file.strip_prefix(common) {
+            return Ok(PathBuf::from_iter(core::iter::repeat_n("..", steps)).join(below));
+        }
+    }
+    Ok(file)
 }
 
 /// Moves the credentials that `--env` has taken from the shell among the secret variables.

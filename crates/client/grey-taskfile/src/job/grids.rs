@@ -6,11 +6,10 @@ use grey_api::TaskRequest;
 use grey_proof::Digest;
 use serde_json::json;
 
-use super::builder::Prepared;
+use super::builder::{EARLIER_JOB, Prepared};
 use super::items::roots;
 
 struct Signer<'a> {
-    prepared: &'a Prepared,
     /// The digest of the task file. It has the grid, so it changes with it, and is no input that counts.
     file: Option<Digest>,
     stages: BTreeMap<&'a str, Vec<&'a TaskRequest>>,
@@ -22,6 +21,10 @@ impl<'a> Signer<'a> {
     fn stage(&mut self, name: &'a str) -> Option<Digest> {
         if let Some(known) = self.known.get(name) {
             return *known;
+        }
+        // The job of a stage that does not run is still unknown.
+        if name.strip_prefix(EARLIER_JOB).is_some() {
+            return None;
         }
         // A stage of an earlier job is named by its id.
         let Some(tasks) = self.stages.get(name).cloned() else { return Some(Digest::of(name.as_bytes())) };
@@ -51,15 +54,10 @@ impl<'a> Signer<'a> {
         }
         let file = self.file.map(|digest| digest.to_string());
         let inputs = Vec::from_iter(task.inputs.iter().filter(|input| Some(&input.digest) != file.as_ref()));
-        let directories =
-            Vec::from_iter(task.directories.iter().filter(|directory| !directory.path.is_empty()));
-        let project = match task.has_project() {
-            true => Some(self.prepared.inputs.digest_of_project_without(task, self.file)?.to_string()),
-            false => None,
-        };
+        let directories = Vec::from_iter(task.directories.iter().map(|one| (&one.path, &one.digest)));
         let program =
             json!([task.command, task.env, task.workdir, task.columns, task.image, task.trees, task.mounts]);
-        Some(json!([program, inputs, directories, project, task.stdin, task.outputs, sources]))
+        Some(json!([program, inputs, directories, task.stdin, task.outputs, sources]))
     }
 }
 
@@ -71,7 +69,7 @@ pub(super) fn sign(prepared: &mut Prepared) {
     let name_of = |task: &'_ TaskRequest| task.name.clone().unwrap_or_default();
     let file =
         prepared.file.as_ref().and_then(|path| std::fs::read(path).ok()).map(|bytes| Digest::of(&bytes));
-    let mut signer = Signer { prepared, file, stages: BTreeMap::new(), known: BTreeMap::new() };
+    let mut signer = Signer { file, stages: BTreeMap::new(), known: BTreeMap::new() };
     for task in &prepared.request.tasks {
         signer.stages.entry(task.name.as_deref().unwrap_or_default()).or_default().push(task);
     }

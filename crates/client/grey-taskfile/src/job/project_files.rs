@@ -118,7 +118,7 @@ pub(super) fn old_outputs<'a>(
     part: &ProjectPart,
     outputs: Vec<Pattern>,
 ) -> BTreeSet<&'a str> {
-    let written = ProjectPart { only: None, outputs };
+    let written = ProjectPart { outputs, ..ProjectPart::default() };
     let files = listing.iter().filter(|(_, is_directory)| !**is_directory).map(|(path, _)| path.as_str());
     files.filter(|path| written.is_output(path, false) && part.has(path, false)).collect()
 }

@@ -47,6 +47,39 @@ pub enum Axis {
     Listed(Vec<String>),
 }
 
+fn too_many() -> String {
+    format!("it makes more than {MAX_ITEMS} tasks, which is the limit; use several task files")
+}
+
+impl Axis {
+    /// The values of the parameter `name`, which has `earlier` ones already.
+    pub(super) fn values(self, name: &str, earlier: usize) -> Result<Vec<String>, String> {
+        let text = match self {
+            Axis::Listed(values) => return Ok(values),
+            Axis::One(text) => text,
+        };
+        let Some((first, last)) = ends(&text) else {
+            if text.contains("..") && text.starts_with(|first: char| first.is_ascii_digit()) {
+                let [text, name] = [text.as_str(), name].map(shown);
+                return Err(format!("`{text}` is not a range of whole numbers; list the values of `{name}`"));
+            }
+            return Ok(vec![text]);
+        };
+        if first > last {
+            let name = shown(name);
+            return Err(format!(
+                "the first number of `{name}` is larger than the last; write {last}..{first}"
+            ));
+        }
+        if last.abs_diff(first).saturating_add(earlier as u64) >= MAX_ITEMS {
+            return Err(too_many());
+        }
+        // As in a shell, `01..12` keeps its zeros.
+        let width = text.split("..").next().filter(|first| first.starts_with('0')).map_or(0, str::len);
+        Ok((first..=last).map(|number| format!("{number:0width$}")).collect())
+    }
+}
+
 /// All combinations of values. The last name changes fastest.
 ///
 /// # Errors
@@ -56,43 +89,12 @@ pub fn grid(axes: Vec<(String, Axis)>) -> Result<Rows, String> {
     let mut lists = Vec::new();
     let mut count = 1u64;
     for (name, axis) in axes {
-        let range = if let Axis::One(text) = &axis { ends(text) } else { None };
-        let length = match (&axis, range) {
-            (_, Some((first, last))) if first > last => {
-                return Err(format!(
-                    "the first number of `{}` is larger than the last; write {last}..{first}",
-                    shown(&name)
-                ));
-            }
-            (_, Some((first, last))) => last.abs_diff(first).saturating_add(1),
-            (Axis::One(text), _)
-                if text.contains("..") && text.starts_with(|first: char| first.is_ascii_digit()) =>
-            {
-                return Err(format!(
-                    "`{}` is not a range of whole numbers; list the values of `{}`",
-                    shown(text),
-                    shown(&name)
-                ));
-            }
-            (Axis::One(_), _) => 1,
-            (Axis::Listed(values), _) => values.len() as u64,
-        };
-        count = count.saturating_mul(length);
-        if count.max(length) > MAX_ITEMS {
-            return Err(format!(
-                "it makes more than {MAX_ITEMS} tasks, which is the limit; use several task files"
-            ));
+        let values = axis.values(&name, 0)?;
+        count = count.saturating_mul(values.len() as u64);
+        if count.max(values.len() as u64) > MAX_ITEMS {
+            return Err(too_many());
         }
-        lists.push(match (axis, range) {
-            (Axis::One(text), Some((first, last))) => {
-                // As in a shell, `01..12` keeps its zeros.
-                let width =
-                    text.split("..").next().filter(|first| first.starts_with('0')).map_or(0, str::len);
-                (first..=last).map(|number| format!("{number:0width$}")).collect()
-            }
-            (Axis::One(text), None) => vec![text],
-            (Axis::Listed(values), _) => values,
-        });
+        lists.push(values);
         rows.columns.push(name);
     }
     if lists.iter().flatten().any(|value| value.contains('\0')) || rows.columns.iter().any(String::is_empty) {

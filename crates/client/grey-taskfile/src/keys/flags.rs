@@ -2,7 +2,7 @@
 
 use serde_json::Value as Json;
 
-use super::options::SUBJECTS;
+use super::options::{ENVIRONMENT, PLACEMENT, RESOURCES, SUBJECTS, TIME};
 use super::shape::{Field, Flag, Form, Shape};
 use super::tables::TASK;
 
@@ -59,6 +59,24 @@ impl TaskFlag {
     /// Whether its value is a path of this machine. [`TaskFlag::parse`] reads all others.
     pub fn takes_path(&self) -> bool {
         matches!(self.flag.form, Form::Path)
+    }
+
+    /// Whether `grey submit` takes it for all tasks of a file. The others would change what a single task is.
+    pub fn overrides_file(&self) -> bool {
+        [RESOURCES, TIME, ENVIRONMENT, PLACEMENT].contains(&self.subject())
+            && !["executor", "workdir", "gang"].contains(&self.long())
+    }
+
+    /// Whether `grey job rerun` takes it.
+    pub fn changes_rerun(&self) -> bool {
+        const OTHERS: [&str; 6] =
+            ["timeout", "priority", "retries", "infrastructure-retries", "env", "cache"];
+        let is_resource = self.subject() == RESOURCES && self.overrides_file();
+        is_resource || self.chooses_packages() || OTHERS.contains(&self.long())
+    }
+
+    pub fn chooses_packages(&self) -> bool {
+        self.field.api == "environment_layers"
     }
 
     /// The field of the HTTP API that it sets, such as `constraints.tier`.

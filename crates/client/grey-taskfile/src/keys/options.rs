@@ -14,9 +14,9 @@ use super::rules::{ANY, DEVICE, LABEL, MOUNT_NAME, NAME, SECRET, SECRET_VARIABLE
 use super::shape::{Field, Form, Merge, Shape, Table, field, flag};
 
 /// The headings of flags in the help of `grey run`.
-const RESOURCES: &str = "Resources";
-const TIME: &str = "Time and retries";
-const PLACEMENT: &str = "Worker and isolation";
+pub const RESOURCES: &str = "Resources";
+pub const TIME: &str = "Time and retries";
+pub const PLACEMENT: &str = "Worker and isolation";
 pub const ENVIRONMENT: &str = "Environment";
 pub const FILES: &str = "Input files";
 pub const RESULTS: &str = "Results";
@@ -533,6 +533,30 @@ pub fn with_defaults(mut own: Options, defaults: &Options) -> Options {
         own.insert(option.name.to_owned(), merged);
     }
     own
+}
+
+/// The same for options from flags. Each key of a table has a flag of its own, and --tier must not drop the isolation level.
+pub fn on_top_of(mut own: Options, others: &Options) -> Options {
+    for table in OPTIONS.iter().filter(|option| matches!(option.shape, Shape::Table(_))) {
+        if let (Some(Json::Object(own)), Some(Json::Object(other))) =
+            (own.get_mut(table.name), others.get(table.name))
+        {
+            *own = other.clone().into_iter().chain(core::mem::take(own)).collect();
+        }
+    }
+    with_defaults(own, others)
+}
+
+/// Options as a task file spells them: amounts have units.
+pub fn spelled(mut options: Options) -> Options {
+    for option in OPTIONS {
+        if let Shape::Amount(amount) = &option.shape
+            && let Some(value) = options.get_mut(option.name)
+        {
+            *value = json!(value.as_u64().map(amount.written));
+        }
+    }
+    options
 }
 
 /// The keys of `defaults` that a task loses, because it has other keys of the same table.

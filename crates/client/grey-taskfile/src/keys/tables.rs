@@ -277,6 +277,18 @@ pub static TASK: Table = Table {
                     .form(Form::Own(output_pattern))
                     .help("Files to keep if there are any"),
             ),
+            field(
+                "metrics",
+                "Output files with numbers for `grey job compare`, in JSON, YAML or TOML. A `metrics.json` needs no \
+                 mention. The task keeps them, also if `outputs` does not name them.",
+                Shape::List(&RELATIVE_PATH, 0, grey_api::metrics::MAX_FILES),
+            )
+            .api("optional_outputs")
+            .flag(
+                flag("metrics", "PATTERN", RESULTS)
+                    .form(Form::Own(output_pattern))
+                    .help("Output file with numbers for `grey job compare`, beside any metrics.json"),
+            ),
         ],
         OPTIONS,
     ],
@@ -428,6 +440,9 @@ const FURTHER_FIELDS: [(&str, &str); 12] = [
 
 /// The key of a task that fills a field of the HTTP API.
 pub fn key_of_api(name: &str) -> Option<&'static str> {
+    if let Some(field) = TASK.field(name).filter(|field| field.api == name) {
+        return Some(field.name);
+    }
     let keys = TASK.fields().map(|field| (field.api, field.name)).chain(FURTHER_FIELDS);
     // `project` comes after `project_files`.
     Vec::from_iter(keys).into_iter().rev().find_map(|(api, key)| (api == name).then_some(key))

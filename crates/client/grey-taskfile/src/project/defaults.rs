@@ -17,7 +17,6 @@ use super::environment::ENVIRONMENT_KEYS;
 use super::personal::Personal;
 use crate::keys::options::{self, OPTIONS, Options};
 use crate::keys::reader::Reader;
-use crate::keys::shape::Shape;
 use crate::keys::tables::PROJECT;
 
 /// The name of the file. `grey.toml` is the configuration of a node.
@@ -277,21 +276,13 @@ impl ProjectDefaults {
     }
 
     /// Adds the defaults to the options of a task.
-    pub(crate) fn apply(&self, mut own: Options) -> Options {
+    pub(crate) fn apply(&self, own: Options) -> Options {
         let mut defaults = self.options.clone();
         let project = own.get("project").and_then(Json::as_str);
         if project.is_some_and(|project| !self.is_root(&self.start.join(project))) {
             defaults.retain(|key, _| !ENVIRONMENT_KEYS.contains(&key.as_str()));
         }
-        // Each key of such a table has a flag of its own, and --tier must not drop the isolation level.
-        for table in OPTIONS.iter().filter(|option| matches!(option.shape, Shape::Table(_))) {
-            if let (Some(Json::Object(own)), Some(Json::Object(default))) =
-                (own.get_mut(table.name), defaults.get(table.name))
-            {
-                *own = default.clone().into_iter().chain(core::mem::take(own)).collect();
-            }
-        }
-        options::with_defaults(own, &defaults)
+        options::on_top_of(own, &defaults)
     }
 }
 

@@ -50,9 +50,10 @@ pub(super) fn check_out(task_file: &Path, revision: &str) -> Result<Checkout, Er
     })
 }
 
-/// It follows the other checks, which show that the reader's files are those that the tasks got.
+/// It follows the other checks, which show that the reader's files are those that the tasks got. A task file that comes
+/// with a publication is no part of a commit.
 pub(super) fn check(
-    task_file: &Path,
+    task_file: Option<&Path>,
     inputs: &Inputs,
     checkout: Option<&Checkout>,
     findings: &mut Findings,
@@ -103,23 +104,27 @@ pub(super) fn check(
         findings.not_checked(format!("The compared files differ from commit {id}: {list}."));
     }
     let holds = has_own_files && !findings.has_refusals();
-    findings.end(
-        CHECK,
-        holds.into(),
-        format!("{} and its local inputs are those of commit {id}", task_file.display()),
-    );
+    let subject = match task_file {
+        Some(path) => format!("{} and its local inputs", path.display()),
+        None => "the local inputs".to_owned(),
+    };
+    findings.end(CHECK, holds.into(), format!("{subject} are those of commit {id}"));
     let differences = differences.keys().map(|path| path.display().to_string()).collect();
     Commit { id: Some(id), named: checkout.is_some(), differences, text }
 }
 
+pub(super) fn check_claim(chain: &Chain, findings: &mut Findings) {
+    if chain.attachments.get(ATTACHMENT).is_some_and(|text| Claim::of_attachment(text).is_none()) {
+        findings.refuse(CHECK, "the bundle's line about its commit is malformed".to_owned());
+    }
+}
+
 /// Passes on the author's word, if that is about another commit. Nobody has signed it, so it is no part of a verdict.
-pub(super) fn note_claim(chain: &Chain, compared: &Commit, findings: &mut Findings, reporter: &dyn Reporter) {
-    match chain.attachments.get(ATTACHMENT).map(|text| Claim::of_attachment(text)) {
-        Some(None) => findings.refuse(CHECK, "the bundle's line about its commit is malformed".to_owned()),
-        Some(Some(Claim { commit, .. })) if compared.id.as_ref() != Some(&commit) => {
-            reporter
-                .note(&format!("the author says that the job ran at commit {commit}; --commit checks that"));
-        }
-        _ => {}
+pub(super) fn note_claim(chain: &Chain, compared: &Commit, reporter: &dyn Reporter) {
+    if let Some(Claim { commit, .. }) =
+        chain.attachments.get(ATTACHMENT).and_then(|text| Claim::of_attachment(text))
+        && compared.id.as_ref() != Some(&commit)
+    {
+        reporter.note(&format!("the author says that the job ran at commit {commit}; --commit checks that"));
     }
 }

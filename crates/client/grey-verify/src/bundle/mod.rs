@@ -6,6 +6,7 @@ mod commit;
 mod companions;
 mod disclosure;
 mod images;
+mod metrics;
 mod overview;
 mod reading;
 mod reproduced;
@@ -15,8 +16,10 @@ mod stages;
 mod summary;
 mod task_file;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use grey_api::comparison::Table;
 use grey_client::environment::{Environments, directory_of, find_defaults};
 use grey_client::error::Error;
 use grey_client::files::local_inputs::for_verification;
@@ -25,11 +28,11 @@ use grey_client::results::bundle::UNSUCCESSFUL_ATTACHMENT;
 use grey_client::{Progress, Reporter};
 use grey_inputs::{Checkout, Inputs, Lack};
 use grey_proof::RootFile;
-use grey_taskfile::Rules;
+use grey_taskfile::{Description, Rules};
 pub use reading::is_bundle;
 
 use crate::statements::Requirements;
-use crate::verdict::{Findings, Gap, Report, Strictness};
+use crate::verdict::{Findings, Gap, Outcome, Report, Strictness};
 
 /// The reader's files and requirements.
 pub struct Comparisons<'a> {
@@ -46,6 +49,34 @@ pub struct Comparisons<'a> {
     pub is_verbose: bool,
     pub resolves_images: bool,
     pub no_defaults: bool,
+    pub publication: Option<Published<'a>>,
+    /// Makes text of the table of metrics.
+    pub show_table: fn(&Table) -> String,
+}
+
+/// The things that a publication adds to a task file. They are its author's word, which the bundle has to bear out.
+#[derive(Clone, Copy)]
+pub struct Published<'a> {
+    /// The directory of the publication, which may lie in the project.
+    pub place: &'a Path,
+    /// The directory of the reader's clone at which the paths of the job start.
+    pub directory: &'a Path,
+    pub description: &'a Description,
+}
+
+impl<'a> Comparisons<'a> {
+    /// The text of the task file, if it comes with the publication and not from the repository.
+    fn document(&self) -> Option<&'a str> {
+        self.publication?.description.document.as_deref()
+    }
+
+    /// The path that tells the repository of the job.
+    fn anchor(&self, task_file: &'a Path) -> &'a Path {
+        match self.publication {
+            Some(published) if self.document().is_some() => published.directory,
+            _ => task_file,
+        }
+    }
 }
 
 /// Checks a bundle. `name` is the user's name for it.
@@ -68,7 +99,7 @@ pub fn verify(
     }
     let images = images::Images::new(&chain.attachments, given.resolves_images.then(|| Pulls::new(reporter)));
     let checkout = given.task_file.zip(given.commit).map(|(path, revision)| {
-        reporter.during_blocking("reading the commit", || commit::check_out(path, revision))
+        reporter.during_blocking("reading the commit", || commit::check_out(given.anchor(path), revision))
     });
     let checkout = checkout.transpose()?;
     let compared = given
@@ -87,8 +118,10 @@ pub fn verify(
     };
     let compared = compared.transpose().map_err(renamed)?;
     images.finish(&mut findings);
+    let mut named_metrics = BTreeSet::new();
     let (matched, inputs) = match given.task_file.zip(compared) {
-        Some((path, Compared { matched, inputs })) => {
+        Some((path, Compared { matched, inputs, metrics })) => {
+            named_metrics = metrics;
             matched.end(path, &mut findings);
             (matched, Some(inputs))
         }
@@ -102,22 +135,21 @@ pub fn verify(
     let signed =
         results::Signed { chain: &chain, tasks, evidence: &given.evidence, converted: Default::default() };
     compare_results(&signed, given, &mut findings, reporter)?;
-    let converted =
-        signed.converted.borrow().len() + inputs.as_ref().map_or(0, |inputs| inputs.converted().len());
-    findings.end(
-        "newlines",
-        if findings.has_refusals() { 0 } else { converted },
-        format!(
-            "{converted} text file(s) have other line endings than the signed ones, as Git converts them"
-        ),
-    );
+    count_converted(&signed, inputs.as_ref(), &mut findings);
     disclosure::check(&chain, &matched.builds, given.requirements, &mut findings);
     reproduced::check(&chain, given.requirements, &mut findings);
     let commit = match given.task_file.zip(inputs) {
-        Some((path, inputs)) => commit::check(path, &inputs, checkout.as_ref(), &mut findings),
+        Some((path, inputs)) => {
+            let own_file = if given.document().is_some() { None } else { Some(path) };
+            commit::check(own_file, &inputs, checkout.as_ref(), &mut findings)
+        }
         None => commit::Commit { text: "none without --task-file".to_owned(), ..commit::Commit::default() },
     };
-    commit::note_claim(&chain, &commit, &mut findings, reporter);
+    commit::check_claim(&chain, &mut findings);
+    // A publication names its own commit, which may be later than the run.
+    if given.publication.is_none() {
+        commit::note_claim(&chain, &commit, reporter);
+    }
     let verdict = findings.finish(&strictness(given, &chain));
     if verdict.fails_by_gaps() && given.strictness.is_none() {
         reporter.note(match given.task_file {
@@ -126,6 +158,13 @@ pub fn verify(
         });
     }
     let steps = summary::steps(&chain, &matched.builds);
+    // The figures of a contradicted study must not look like findings.
+    let table = match given.results {
+        Some(results) if verdict.outcome != Outcome::Contradicted => {
+            metrics::table(&signed, results, &named_metrics)?
+        }
+        _ => Table::default(),
+    };
     let report = serde_json::json!({
         "root_class": root.class.name(),
         "root_keys": overview::fingerprints(root),
@@ -133,20 +172,34 @@ pub fn verify(
         "tenant": chain.tenants.get(&chain.job),
         "commit": commit,
         "environments": matched.environments,
+        "metrics": table.records(),
         "steps": Vec::from_iter(steps.iter().filter(|step| !step.is_build)),
     });
     let text = format!(
-        "{}{}{}\n{}\n",
+        "{}{}{}{}{}\n{}\n",
         overview::heading(&chain, root, &commit),
+        overview::additions(given),
         if given.is_verbose {
             summary::text(&steps)
         } else {
             overview::stages(&steps, &matched.environments)
         },
+        metrics::text(table, given),
         verdict.shown(9, given.is_verbose),
         overview::last_line(&verdict, &commit, given.task_file.is_some())
     );
     Ok(Report { holds: verdict.holds, document: verdict.added_to(report), text })
+}
+
+fn count_converted(signed: &results::Signed<'_>, inputs: Option<&Inputs>, findings: &mut Findings) {
+    let converted = signed.converted.borrow().len() + inputs.map_or(0, |inputs| inputs.converted().len());
+    findings.end(
+        "newlines",
+        if findings.has_refusals() { 0 } else { converted },
+        format!(
+            "{converted} text file(s) have other line endings than the signed ones, as Git converts them"
+        ),
+    );
 }
 
 fn is_known_attachment(name: &str) -> bool {
@@ -189,6 +242,8 @@ fn compare_results(
 struct Compared {
     matched: task_file::Matched,
     inputs: Inputs,
+    /// The patterns of the files that it names as metrics.
+    metrics: BTreeSet<String>,
 }
 
 fn compare(
@@ -200,7 +255,7 @@ fn compare(
     findings: &mut Findings,
     reporter: &dyn Reporter,
 ) -> Result<Compared, Error> {
-    let lacks = checkout.map_or_else(|| Lack::around(name), |checkout| checkout.lacks.clone());
+    let lacks = checkout.map_or_else(|| Lack::around(given.anchor(name)), |checkout| checkout.lacks.clone());
     let compared = compare_files(name, checkout, chain, images, given, findings, reporter)
         .map_err(|error| clone::with_advice(error, lacks.first()))?;
     clone::check_inputs(&lacks, &compared.inputs, findings)?;
@@ -218,15 +273,29 @@ fn compare_files(
     reporter: &dyn Reporter,
 ) -> Result<Compared, Error> {
     let in_commit = |path: &Path| checkout?.path_of(path);
-    let path = in_commit(name).unwrap_or_else(|| name.to_owned());
-    let defaults = find_defaults(directory_of(&path), given.no_defaults, reporter)?;
+    let anchor = given.anchor(name);
+    let path = in_commit(anchor).unwrap_or_else(|| anchor.to_owned());
+    let directory = if given.document().is_some() { &path } else { directory_of(&path) };
+    let defaults = find_defaults(directory, given.no_defaults, reporter)?;
+    let overrides = given.publication.map(|published| published.description.to_overrides()).transpose()?;
+    let was_sent = |path: &str| chain.listings.values().flatten().any(|entry| entry.path == path);
+    let results = given.publication.map(|published| published.place).or(given.results);
     let copies = given.evidence.iter().filter_map(|path| in_commit(path));
     let evidence = Vec::from_iter(given.evidence.iter().cloned().chain(copies));
     let (compared, rules) = rules::compare(findings, |rules, is_indexed_as_cached, findings| {
-        let inputs = images.serve(for_verification(given.results, checkout, reporter));
-        let context =
-            grey_taskfile::Context { defaults: defaults.as_ref(), rules, cache: None, is_indexed_as_cached };
-        let read = || grey_taskfile::read_in(&path, inputs, context);
+        let inputs = images.serve(for_verification(results, checkout, reporter));
+        let context = grey_taskfile::Context {
+            defaults: defaults.as_ref(),
+            rules,
+            overrides: overrides.as_ref(),
+            file: None,
+            was_sent: Some(&was_sent),
+            is_indexed_as_cached,
+        };
+        let read = || match given.document() {
+            Some(text) => grey_taskfile::read_text(name, text, directory, inputs, context),
+            None => grey_taskfile::read_in(&path, inputs, context),
+        };
         let mut prepared = reporter.during_blocking("hashing the inputs", read)?;
         let environments = Environments::of_files(&prepared)?;
         environments.stand_in(&mut prepared.request);
@@ -235,7 +304,7 @@ fn compare_files(
         let files = task_file::Files::new(chain, &prepared.inputs, images, &evidence);
         let wanted = task_file::Wanted { environments: &environments, documents: &images.documents() };
         let matched = task_file::compare(name, prepared.request, rules, files, &wanted, findings)?;
-        Ok(Compared { matched, inputs: prepared.inputs })
+        Ok(Compared { matched, inputs: prepared.inputs, metrics: prepared.metrics })
     })?;
     if rules == Rules::Released {
         // The short form of a verdict leaves out what was not checked.

@@ -6,6 +6,7 @@ use grey_client::clock::minute;
 use grey_client::harmless;
 use grey_proof::{RootClass, RootFile};
 
+use super::Comparisons;
 use super::chain::Chain;
 use super::commit::Commit;
 use super::summary::{Step, listed};
@@ -13,6 +14,7 @@ use super::task_file::Checked;
 use crate::verdict::{Outcome, Verdict};
 
 const MAX_STAGES: usize = 12;
+const MAX_ADDED_LINES: usize = 30;
 const MAX_NAME_CHARS: usize = 24;
 
 /// The identities of all keys, because a root file can have more than that of its cluster.
@@ -43,6 +45,26 @@ pub(super) fn heading(chain: &Chain, root: &RootFile, commit: &Commit) -> String
         harmless(&commit.text),
         fingerprints(root).join(" and ")
     )
+}
+
+/// The parts of a job that its publication has, and its commit has not. A reader who reads only the clone would miss them.
+pub(super) fn additions(given: &Comparisons<'_>) -> String {
+    let Some(published) = given.publication else { return String::new() };
+    let of_document =
+        given.document().into_iter().flat_map(str::lines).filter(|line| !line.trim().is_empty());
+    let mut lines = Vec::from_iter(of_document.map(str::to_owned).chain(published.description.changes()));
+    if lines.is_empty() {
+        return String::new();
+    }
+    if lines.len() > MAX_ADDED_LINES && !given.is_verbose {
+        let more = lines.split_off(MAX_ADDED_LINES).len();
+        lines.push(format!("and {more} more line(s), which --verbose lists"));
+    }
+    let title = match given.document() {
+        Some(_) => "The commit has no task file for this job. The author ran:",
+        None => "The author's flags have changed the task file:",
+    };
+    format!("{title}\n{}\n", String::from_iter(lines.iter().map(|line| format!("  | {}\n", harmless(line)))))
 }
 
 pub(super) fn stages(steps: &[Step], environments: &[Checked]) -> String {

@@ -64,6 +64,10 @@ pub fn submission(body: &Submit) -> Result<u32, Rejection> {
     }
     let webhook = body.groups.first().and_then(|group| group.spec.job_settings().webhook);
     webhook.map_or(Ok(()), JobWebhook::check)?;
+    let mut descriptions = body.groups.iter().filter_map(|group| group.spec.job_settings().description);
+    if descriptions.any(|description| description.len() > limits::DESCRIPTION_BYTES) {
+        return refuse("description", "is too long", limits::DESCRIPTION_BYTES as u64);
+    }
     check_flow(&body.flow, &body.groups)?;
     check_after_jobs(&body.groups)?;
     check_gangs(body)?;

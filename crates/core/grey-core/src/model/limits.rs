@@ -334,6 +334,9 @@ pub const SCHEDULE_UNFINISHED: usize = 64;
 /// Bytes of a webhook's URL.
 pub const WEBHOOK_URL_BYTES: usize = 2_048;
 
+/// Bytes of the description of a job.
+pub const DESCRIPTION_BYTES: usize = 64 * 1024;
+
 /// Bytes of the name of a host (RFC 1035).
 pub const HOST_BYTES: usize = 253;
 

@@ -33,6 +33,7 @@ const OPTIONS: TaskOptions = TaskOptions {
     unmet_job: None,
     listed_bytes: None,
     webhook: None,
+    description: None,
     disconnect_ms: None,
     sized_pools: None,
     directories: None,

@@ -183,6 +183,7 @@ fn cases_with(digest: Digest, directory: DirectoryReference, part: ArrayPart, se
         unproved_key = Some(digest) => Hit, Keeps;
         // The job.
         webhook = Some(JobWebhook { url: text(), secret: text() }) => Hit, Keeps;
+        description = Some("{}".into()) => Hit, Keeps;
         after_jobs = Some(vec![AfterJob { job: JobId(1), any_result: true, ended: None }]) => Hit, Drops;
         after_failure = Some(vec![JobId(1)]) => Hit, Drops;
         sealed_env = Some(Box::new(SealedVariables { key: digest, nonce: [0; 12], sealed: vec![1] })) => Hit, Drops;

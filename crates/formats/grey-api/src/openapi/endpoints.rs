@@ -154,6 +154,13 @@ endpoints! {
         "Stream the events of a job until it finishes";
     rerun_job(id: &str) = post "/v1/jobs/{id}/rerun", ChangeWork, query Rerun, gives JobCreated, keyed by key,
         "Submit tasks of a job again, as a new job";
+    rerun_job_with_changes(id: &str) = post "/v1/jobs/{id}/rerun-with",
+        ChangeWork, query Rerun, takes RerunRequest, gives JobCreated, keyed by key,
+        "Submit tasks or stages of a job again, with other resources, variables or packages";
+    get_job_description(id: &str) = get "/v1/jobs/{id}/description", ChangeWork, gives JobDescription,
+        "Get the description that a client has stored with a job. It can have the values of variables";
+    list_runs() = post "/v1/runs", ReadWork, takes RunsRequest, gives RunList, repeat Always,
+        "List the tasks of up to 1000 jobs with their parameters and metrics";
     delete_job_content(id: &str) = delete "/v1/jobs/{id}/content", ChangeWork, gives ContentDeleted,
         "Delete the logs, output files and inputs of a finished job. Its record, hashes and proofs remain";
     cancel_job(id: &str) = post "/v1/jobs/{id}/cancel", ChangeWork, gives CancelResponse, repeat Always,

@@ -40,7 +40,9 @@ use crate::types::jobs::overview::{JobTally, JobTimeline, JobWarnings, TallyPart
 use crate::types::jobs::queue::{
     Cancellation, OwnershipSetting, Queue, QueueSetting, QueuedJob, RunningTask, StoppedAttempt,
 };
+use crate::types::jobs::rerun::{JobDescription, RerunRequest};
 use crate::types::jobs::resources::TaskResources;
+use crate::types::jobs::runs::{Metric, Run, RunList, RunsRequest};
 use crate::types::jobs::verification::{
     Contradiction, ContradictionList, SignedResult, SignedResultList, TaskVerification, VerdictCounts,
     VerificationsRequested, VerifiedResult, VerifyRequest, VerifyTasksRequest,
@@ -239,6 +241,12 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     EndedTasks,
     EndedTasksRequest,
     SmallContent,
+    JobDescription,
+    RerunRequest,
+    RunsRequest,
+    RunList,
+    Run,
+    Metric,
     FairnessReport,
     TenantFairness,
     PriceChange,

@@ -14,7 +14,8 @@ use crate::paths::{local, names, portable};
 use crate::remark::Remark;
 use crate::secret::is_secret;
 use crate::selection::{
-    GIT_IGNORE, LEAVE, PERSONAL_FILE, Reason, RuleReader, Scope, Standing, has_needless_name, is_of_tool,
+    GIT_IGNORE, LEAVE, PERSONAL_FILE, Reason, RuleReader, SWEEP_RESULTS, Scope, Standing, has_needless_name,
+    is_of_tool,
 };
 
 const RESULTS: &str = "the directory of --results";
@@ -338,7 +339,8 @@ impl<E: From<FilesError>> Walker<'_, E> {
             }
         }
         if let Some(reason) = reason {
-            if is_results && matches!(reason, Reason::Other(RESULTS)) {
+            // Nobody has named the directory of a sweep, so nobody can have taken it for an input.
+            if is_results && matches!(reason, Reason::Other(RESULTS)) && !directory.ends_with(SWEEP_RESULTS) {
                 self.report.remarks.push(Remark::ResultsLeftOut { directory: self.shown(&candidate.path) });
             }
             if let Some(entry) = self.waiting.pop() {

@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod content;
+pub(crate) mod description;
 pub(crate) mod environments;
 pub(crate) mod events;
 mod filter;
@@ -9,6 +10,8 @@ pub(crate) mod queue;
 pub(crate) mod rerun;
 mod rerun_selection;
 mod rerun_stages;
+mod run_outputs;
+pub(crate) mod runs;
 pub(crate) mod stages;
 pub(crate) mod submit;
 pub(crate) mod tally;

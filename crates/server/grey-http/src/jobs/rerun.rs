@@ -3,29 +3,33 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use axum::body::Bytes;
+use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, Path, Query, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use grey_api::reruns::RERUN_LABEL;
-use grey_api::{ErrorCode, JobStatus, Problem};
+use grey_api::{ErrorCode, JobStatus, Problem, RerunRequest};
 use grey_core::{
-    ArrayPart, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, JobSettings, Submit, TaskId,
-    TaskRange, TaskSpec, limits,
+    ArrayPart, COMMAND_LEVEL, Flow, FlowSubmission, GroupSubmission, Items, JobId, JobInfo, JobSettings,
+    Submit, TaskId, TaskRange, TaskSpec, limits,
 };
 use grey_node::clock::wall_ms;
 use grey_proof::Digest;
+use grey_request::TaskChanges;
 use grey_server::auth::{Principal, Scope};
 use grey_server::node::{Node, StoredWork};
 use grey_server::problems::unreadable;
+use grey_server::submission::checks::check_blob;
 use grey_server::submission::flow::Form;
 use grey_server::submission::rerun_spec::for_single_rerun;
 use grey_server::submission::{flow, inherited_labels, ownership, propose, run_as};
 use grey_server::views;
 
-use super::rerun_selection::{PAGE_TASKS, Which, count, select};
-use super::rerun_stages::{Earlier, Omitted};
+use super::rerun_selection::{PAGE_TASKS, Which, count, select, tasks_of_stages};
+use super::rerun_stages::{Earlier, Omitted, Renewal};
 use super::submit::{created, given_key, key, keyed_submitter, unplaceable};
-use crate::reply::{Refusal, value};
+use crate::reply::{Refusal, parse, value, whole};
 
 /// The advice for a selection that is too large: each group has a copy of the spec.
 const FEWER_TASKS: &str =
@@ -39,23 +43,71 @@ pub(crate) async fn rerun(
     Query(query): Query<HashMap<String, String>>,
     headers: HeaderMap,
 ) -> Result<Response, Refusal> {
-    let id: JobId = value("id", &id)?;
-    let which = Which::of(&query)?;
-    let unplaceable = unplaceable(&headers)?;
+    run_again(&node, &principal, value("id", &id)?, &query, &headers, RerunRequest::default()).await
+}
+
+/// `POST /v1/jobs/{id}/rerun-with`: the same for whole stages, or with other values.
+pub(crate) async fn rerun_with(
+    State(node): State<Arc<Node>>,
+    Extension(principal): Extension<Principal>,
+    Path(id): Path<String>,
+    Query(query): Query<HashMap<String, String>>,
+    headers: HeaderMap,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Response, Refusal> {
+    let request = parse(&whole(body)?, "the changes")?;
+    run_again(&node, &principal, value("id", &id)?, &query, &headers, request).await
+}
+
+/// The text by which an idempotency key recognises a repetition.
+fn fingerprint(id: JobId, query: &HashMap<String, String>, request: &RerunRequest) -> String {
+    let mut selection: Vec<&str> = query.iter().flat_map(|(name, value)| [name.as_str(), value]).collect();
+    selection.sort_unstable();
+    let mut text = format!("{id} {}", selection.join(" ")).trim_end().to_owned();
+    // The keys that clusters have stored are those of reruns without changes.
+    if *request != RerunRequest::default() {
+        text += &serde_json::to_string(request).unwrap_or_default();
+    }
+    text
+}
+
+async fn run_again(
+    node: &Node,
+    principal: &Principal,
+    id: JobId,
+    query: &HashMap<String, String>,
+    headers: &HeaderMap,
+    request: RerunRequest,
+) -> Result<Response, Refusal> {
+    let which = Which::of(query, &request)?;
+    let changes = TaskChanges::new(request.changes.clone().unwrap_or_default(), request.without_environment)?;
+    let unplaceable = unplaceable(headers)?;
     let job = views::job(&node.stored, id).await?;
     let selected = match &which {
         Which::All => None,
         which => Some(Selected::of(&node.stored, id, &job, which).await?),
     };
-    let mut selection: Vec<&str> = query.iter().flat_map(|(name, value)| [name.as_str(), value]).collect();
-    selection.sort_unstable();
-    let body = format!("{id} {}", selection.join(" "));
     let named = matches!(principal.scope(), Scope::All).then_some(job.tenant.as_str());
-    let submitter = keyed_submitter(&node.live, &principal, named, given_key(&headers)?).await?;
-    let key = key(&headers, &job.tenant, &job.name, body.trim_end().as_bytes())?;
+    let submitter = keyed_submitter(&node.live, principal, named, given_key(headers)?).await?;
+    let key = key(headers, &job.tenant, &job.name, fingerprint(id, query, &request).as_bytes())?;
+    // The job vouches only for its own files. New ones must be known to the sender, as in any submission.
+    for layer in request.changes.iter().flat_map(|changes| &changes.environment_layers) {
+        let digest = value("environment_layers", &layer.digest)?;
+        check_blob(&node.stored, submitter.scope, "environment_layers", &digest, layer.size_bytes, None)
+            .await?;
+    }
     let submit = async |again: Result<Again, Refusal>| {
-        let (info, groups, flow) = again?;
+        let (info, mut groups, flow) = again?;
+        for group in &mut groups {
+            changes.apply(&mut group.spec)?;
+        }
+        if let Some((first, description)) = groups.first_mut().zip(request.description.as_deref())
+            && submitter.feature_level >= COMMAND_LEVEL
+        {
+            first.spec.options.description = Some(description.into());
+        }
         let mut labels = BTreeMap::from_iter(inherited_labels(&info.labels));
+        labels.extend(request.labels.clone());
         if let Some(partial) = groups.first().and_then(|group| group.spec.options.partial_rerun)
             && labels.len() < limits::LABELS
         {
@@ -72,11 +124,11 @@ pub(crate) async fn rerun(
             wall_ms: wall_ms(),
             within_quota: false,
         };
-        run_as::stamp_rerun(&submitter, &mut submission, ownership::owns_job(&node.live, &principal, &job))?;
-        propose(&node, submitter.scope, submission, &[], Some(id), unplaceable).await.map_err(Refusal)
+        run_as::stamp_rerun(&submitter, &mut submission, ownership::owns_job(&node.live, principal, &job))?;
+        propose(node, submitter.scope, submission, &[], Some(id), unplaceable).await.map_err(Refusal)
     };
     let proposed = match &selected {
-        None => submit(whole(&node.stored, id).await).await,
+        None => submit(whole_job(&node.stored, id).await).await,
         Some(selected) if selected.keeps_arrays => {
             submit(selected.again(&node.stored, Form::Parts).await).await
         }
@@ -105,13 +157,13 @@ pub(crate) async fn rerun(
         job.user.clone(),
         submitter.run_as.as_ref().map(views::mapped_user),
     ));
-    created(&node.monitoring, &headers, (new, level))
+    created(&node.monitoring, headers, (new, level))
 }
 
 type Again = (Arc<JobInfo>, Vec<GroupSubmission>, FlowSubmission);
 
 /// The whole job as it was submitted: arrays stay arrays.
-async fn whole(stored: &StoredWork, id: JobId) -> Result<Again, Refusal> {
+async fn whole_job(stored: &StoredWork, id: JobId) -> Result<Again, Refusal> {
     let (info, groups) = views::groups(stored, id).await?;
     let flow = views::flow(stored, id).await?;
     let ranges: Vec<TaskRange> = groups.iter().map(|(tasks, _)| *tasks).collect();
@@ -123,7 +175,7 @@ async fn whole(stored: &StoredWork, id: JobId) -> Result<Again, Refusal> {
         spec: spec.for_rerun(&spec.job_settings().for_rerun()),
         count: if grows(tasks.first) { 1 } else { tasks.count },
     };
-    let omitted = Earlier { id, groups: &groups, record: None, selected: &ranges }.omitted(false);
+    let omitted = Earlier { id, groups: &groups, record: None, selected: &ranges }.omitted(Renewal::None);
     let mut groups: Vec<_> = groups.iter().map(group).collect();
     omitted.mark(&mut groups);
     Ok((info, groups, flow.map_or_else(FlowSubmission::default, |flow| flow::as_submitted(&flow, &ranges))))
@@ -163,15 +215,23 @@ impl Selected {
         }
         let (_, groups) = views::groups(stored, id).await?;
         let keeps_arrays = groups.iter().any(|(_, spec)| spec.options.links.is_some());
-        let selected = select(stored, id, job, which).await?;
+        let selected = match which {
+            Which::Stages(range) => tasks_of_stages(range, &groups, flow.as_ref(), job)?,
+            _ => select(stored, id, job, which).await?,
+        };
         let record = stored.records.flow(id).map_err(|error| unreadable(&error))?;
         let earlier = Earlier { id, groups: &groups, record: record.as_ref(), selected: &selected };
-        let takes_partial = matches!(which, Which::Failed);
-        if !takes_partial {
-            earlier.check_named()?;
-        }
-        let (notes, omitted) = (earlier.notes(takes_partial), earlier.omitted(takes_partial));
-        let tasks = flow.as_mut().map(|flow| earlier.reopen(flow, takes_partial));
+        let renewal = match which {
+            Which::Failed => Renewal::Partial,
+            Which::Stages(_) => Renewal::Repeated,
+            Which::All | Which::Only(_) => Renewal::None,
+        };
+        earlier.check_whole_inputs(renewal)?;
+        let notes = earlier.notes(renewal);
+        let omitted = earlier.omitted(renewal);
+        let tasks = flow.as_mut().map(|flow| earlier.reopen(flow, renewal));
+        // Whole stages can be large, and their tasks keep their cache keys as parts of their arrays.
+        let keeps_arrays = keeps_arrays || renewal == Renewal::Repeated;
         Ok(Selected { id, flow, keeps_arrays, notes, omitted, tasks: tasks.unwrap_or(selected) })
     }
 

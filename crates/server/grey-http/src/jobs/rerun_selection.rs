@@ -1,10 +1,10 @@
 //! Selects the tasks of a job that run again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use grey_api::{ErrorCode, JobStatus, Problem};
-use grey_core::{JobId, TaskId, TaskRange};
-use grey_request::ranges;
+use grey_api::{ErrorCode, JobStatus, Problem, RerunRequest};
+use grey_core::{Flow, JobId, TaskId, TaskRange, TaskSpec};
+use grey_request::{StageRange, ranges};
 use grey_server::history::reports::LastReport;
 use grey_server::node::StoredWork;
 use grey_server::views::task_filter;
@@ -24,10 +24,19 @@ pub(crate) enum Which {
     All,
     /// Tasks in these ranges, which ascend and do not overlap.
     Only(Vec<TaskRange>),
+    /// All tasks of some stages.
+    Stages(StageRange),
 }
 
 impl Which {
-    pub(crate) fn of(query: &HashMap<String, String>) -> Result<Which, Refusal> {
+    pub(crate) fn of(query: &HashMap<String, String>, request: &RerunRequest) -> Result<Which, Refusal> {
+        let stages = StageRange { from: request.from_stages.clone(), until: request.until_stages.clone() };
+        if !stages.is_everything() {
+            if query.contains_key("which") || query.contains_key("tasks") {
+                return Err(refuse("which", "`from_stages` and `until_stages` exclude `which` and `tasks`"));
+            }
+            return Ok(Which::Stages(stages));
+        }
         match (query.get("which").map(String::as_str), query.get("tasks")) {
             (None | Some("failed"), None) => Ok(Which::Failed),
             (Some("all"), None) => Ok(Which::All),
@@ -65,6 +74,34 @@ impl Which {
         }
         Ok(true)
     }
+}
+
+/// The ascending ranges of the tasks of some stages.
+pub(crate) fn tasks_of_stages(
+    range: &StageRange,
+    groups: &[(TaskRange, TaskSpec)],
+    flow: Option<&Flow>,
+    job: &JobStatus,
+) -> Result<Vec<TaskRange>, Refusal> {
+    if !job.ended {
+        let problem = Problem::new(ErrorCode::NotEnded, format!("{} has not finished", job.id));
+        return Err(Refusal(problem.hint(format!("`grey job wait {}` waits for it", job.id))));
+    }
+    let mut awaited =
+        BTreeMap::from_iter(groups.iter().map(|(_, spec)| (spec.name.clone(), BTreeSet::new())));
+    let name_of = |task: TaskId| {
+        let (_, spec) = groups.get(groups.partition_point(|(tasks, _)| tasks.end() <= task))?;
+        Some(spec.name.clone())
+    };
+    let stages = flow.map_or(&[][..], |flow| &flow.stages);
+    for stage in stages {
+        let earlier =
+            stage.after.iter().filter_map(|number| name_of(stages.get(*number as usize)?.tasks.first));
+        awaited.entry(name_of(stage.tasks.first).unwrap_or_default()).or_default().extend(earlier);
+    }
+    let names = range.select(&awaited).map_err(|error| refuse("from_stages", error.to_string()))?;
+    let selected = groups.iter().filter(|(_, spec)| names.contains(&spec.name));
+    Ok(task_ranges::disjoint(selected.map(|(tasks, _)| *tasks)))
 }
 
 /// The ascending ranges of the tasks that run again. There is at least 1.

@@ -24,6 +24,17 @@ pub(super) struct Earlier<'a> {
     pub(super) selected: &'a [TaskRange],
 }
 
+/// The arrays over output files that get their items anew.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Renewal {
+    /// Tasks that are named one by one keep their items.
+    None,
+    /// Those that lack the items of tasks that did not succeed.
+    Partial,
+    /// Those that run again together with the tasks whose files are their items.
+    Repeated,
+}
+
 /// The tasks that a rerun lacks, compared with the job that has all.
 pub(super) struct Omitted {
     /// The whole job, unless nothing is missing.
@@ -58,22 +69,30 @@ impl Earlier<'_> {
         })
     }
 
-    /// The arrays that lack the items of tasks that did not succeed, with those that follow them item by item. Ascending.
-    fn partial(&self) -> Vec<TaskRange> {
-        let is_partial = |stage: &Stage, spec: &TaskSpec, known: &[TaskRange]| {
+    /// The arrays that get their items anew, with those that follow them item by item. Ascending.
+    fn renewed(&self, renewal: Renewal) -> Vec<TaskRange> {
+        let is_broken = |source: &TaskRange| {
+            self.stages().any(|(other, _, broken)| other.tasks == *source && broken.is_some())
+        };
+        let is_renewed = |stage: &Stage, spec: &TaskSpec, known: &[TaskRange]| {
             let mut followed = stage.inputs_as(spec, InputRole::SameItem).flat_map(|input| &input.tasks);
+            let follows = followed.any(|tasks| known.iter().any(|renewed| renewed.first == tasks.first));
             let mut sources = stage.inputs_as(spec, InputRole::Items).flat_map(|input| &input.tasks);
-            let is_broken = |source: &TaskRange| {
-                self.stages().any(|(other, _, broken)| other.tasks == *source && broken.is_some())
-            };
-            (spec.options.keep_going.is_some() && sources.any(is_broken))
-                || followed.any(|tasks| known.iter().any(|partial| partial.first == tasks.first))
+            match renewal {
+                Renewal::None => false,
+                Renewal::Partial => follows || (spec.options.keep_going.is_some() && sources.any(is_broken)),
+                Renewal::Repeated => {
+                    // An empty array has no tasks, and a single one stands for it.
+                    let repeats = |tasks: &TaskRange| self.repeats(TaskRange::single(tasks.first));
+                    repeats(&stage.tasks) && (follows || sources.any(repeats))
+                }
+            }
         };
         let mut known: Vec<TaskRange> = Vec::new();
         loop {
             let before = known.len();
             for (stage, spec, _) in self.stages() {
-                if !known.contains(&stage.tasks) && is_partial(stage, spec, &known) {
+                if !known.contains(&stage.tasks) && is_renewed(stage, spec, &known) {
                     known.push(stage.tasks);
                 }
             }
@@ -84,13 +103,17 @@ impl Earlier<'_> {
         }
     }
 
-    /// Refuses named tasks that would take a partial array for the whole.
-    pub(super) fn check_named(&self) -> Result<(), Problem> {
+    /// Refuses tasks that would take a partial array for the whole.
+    pub(super) fn check_whole_inputs(&self, renewal: Renewal) -> Result<(), Problem> {
+        let renewed = self.renewed(renewal);
+        if self.renewed(Renewal::Partial).iter().all(|partial| renewed.contains(partial)) {
+            return Ok(());
+        }
         let mut stopped = self.stages().filter(|(stage, _, broken)| {
             matches!(broken, Some(Broken::After(_)))
                 || (broken.is_some() && stage.items == Some(Items::Outputs(None)))
         });
-        match stopped.find(|(stage, ..)| self.repeats(stage.tasks)).filter(|_| !self.partial().is_empty()) {
+        match stopped.find(|(stage, ..)| self.repeats(stage.tasks)) {
             None => Ok(()),
             Some((stage, ..)) => {
                 let detail = format!(
@@ -103,10 +126,10 @@ impl Earlier<'_> {
         }
     }
 
-    /// Lets arrays get their items anew: partial ones if `takes_partial`, and empty ones that a selected stage needs.
+    /// Lets arrays get their items anew: those of `renewal`, and empty ones that a selected stage needs.
     /// Returns the tasks that run again, among which 1 stands for each of these arrays.
-    pub(super) fn reopen(&self, flow: &mut Flow, takes_partial: bool) -> Vec<TaskRange> {
-        let partial = if takes_partial { self.partial() } else { Vec::new() };
+    pub(super) fn reopen(&self, flow: &mut Flow, renewal: Renewal) -> Vec<TaskRange> {
+        let partial = self.renewed(renewal);
         for stage in flow.stages.iter_mut().filter(|stage| partial.contains(&stage.tasks)) {
             let stage = Arc::make_mut(stage);
             (stage.items, stage.tasks.count) = (Some(Items::Outputs(None)), 1);
@@ -126,8 +149,8 @@ impl Earlier<'_> {
     }
 
     /// An array that gets its items anew is whole again, unless it lacked tasks for another reason.
-    pub(super) fn omitted(&self, takes_partial: bool) -> Omitted {
-        let renewed = if takes_partial { self.partial() } else { Vec::new() };
+    pub(super) fn omitted(&self, renewal: Renewal) -> Omitted {
+        let renewed = self.renewed(renewal);
         let lacks_tasks = |(tasks, spec): &&(TaskRange, TaskSpec)| {
             spec.options.partial_rerun.is_some_and(|earlier| earlier.lacks_tasks)
                 || (!renewed.contains(tasks) && without(*tasks, self.selected).next().is_some())
@@ -140,7 +163,7 @@ impl Earlier<'_> {
     }
 
     /// The ways in which the rerun may differ from what its user expects.
-    pub(super) fn notes(&self, takes_partial: bool) -> Vec<String> {
+    pub(super) fn notes(&self, renewal: Renewal) -> Vec<String> {
         let mut notes = Vec::new();
         if self.groups.iter().any(|(tasks, spec)| spec.options.resume.is_some() && self.repeats(*tasks)) {
             notes.push(
@@ -149,7 +172,7 @@ impl Earlier<'_> {
                     .to_owned(),
             );
         }
-        let partial = if takes_partial { self.partial() } else { Vec::new() };
+        let partial = self.renewed(renewal);
         let runs_again = |number: &u32| {
             let source = self.record.and_then(|record| record.flow.stages.get(*number as usize));
             source.is_some_and(|source| self.repeats(source.tasks) || partial.contains(&source.tasks))
@@ -160,7 +183,7 @@ impl Earlier<'_> {
             let name =
                 if spec.name.is_empty() { stage.tasks.first.to_string() } else { format!("`{}`", spec.name) };
             if partial.contains(&stage.tasks) {
-                notes.extend(spec.options.cache.is_none().then(|| {
+                notes.extend((spec.options.cache.is_none() && renewal == Renewal::Partial).then(|| {
                     format!(
                         "{name} gets its items anew, so all of them run again; `cache = true` avoids that"
                     )

@@ -6,9 +6,9 @@ use grey_server::node::Node;
 
 use crate::tasks::ended;
 
-/// The changes with which an operator gets in, and takes out a server that holds up the raise; and a read that is too
+/// The changes with which an operator gets in, and takes out a server that holds up the raise; and the reads that are too
 /// long for a URL.
-const ALLOWED: [&str; 9] = [
+const ALLOWED: [&str; 10] = [
     "/v1/login/oidc",
     "/v1/login/root",
     "/v1/nodes/{id}/block",
@@ -18,6 +18,7 @@ const ALLOWED: [&str; 9] = [
     "/v1/cluster/transfer",
     "/v1/cluster/shutdown",
     ended::PATH,
+    crate::jobs::runs::PATH,
 ];
 
 /// Refuses work until the cluster has risen.

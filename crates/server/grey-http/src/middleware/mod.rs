@@ -219,6 +219,7 @@ pub(super) fn is_read(request: &Request) -> bool {
         || [
             simulation::PATH,
             ended::PATH,
+            crate::jobs::runs::PATH,
             blobs::MISSING_PATH,
             crate::tasks::cache::LOOKUP_PATH,
             crate::jobs::cache::DRY_RUN_PATH,

@@ -90,7 +90,8 @@ impl Principal {
         recorded(self.name())
     }
 
-    pub(crate) fn may(&self, right: Right) -> bool {
+    /// Whether it has this right.
+    pub fn may(&self, right: Right) -> bool {
         match self {
             Principal::Nobody => right == Right::None,
             Principal::Owner => true,

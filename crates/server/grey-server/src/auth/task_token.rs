@@ -19,10 +19,11 @@ use super::{Extent, Principal, Submitter, may_use, shown_token};
 const AFTER_LOGIN_MS: u64 = 60 * 24 * 3_600 * 1_000;
 
 /// The changes of work that a task may ask for. None of them leaves a right behind, or deletes stored data.
-const CHANGES: [&str; 21] = [
+const CHANGES: [&str; 22] = [
     "/v1/jobs",
     "/v1/jobs/{id}/cancel",
     "/v1/jobs/{id}/rerun",
+    "/v1/jobs/{id}/rerun-with",
     "/v1/jobs/{id}/tally",
     "/v1/jobs/{id}/timeout",
     "/v1/tasks",

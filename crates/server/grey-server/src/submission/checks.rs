@@ -274,7 +274,7 @@ fn fits(number: usize, needs: &Resources, capacity: &Resources) -> Result<(), Pr
 
 /// Refuses a submission that refers to a missing blob, or to one of another size. `again` is the job that is run again,
 /// if any: its blobs were present.
-pub(crate) async fn check_blob(
+pub async fn check_blob(
     stored: &StoredWork,
     scope: Scope,
     field: &str,

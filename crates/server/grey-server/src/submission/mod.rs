@@ -84,7 +84,7 @@ pub async fn prepared(
     node: &Node,
     submitter: &Submitter,
     key: Option<IdempotencyKey>,
-    fields: JobFields,
+    mut fields: JobFields,
     mut groups: Vec<TaskGroup>,
 ) -> Result<(Submit, Vec<usize>), Problem> {
     if fields.listed > limits::BATCH_TASKS {
@@ -95,6 +95,7 @@ pub async fn prepared(
             .hint("send several submissions, or one task with a `count`"));
     }
     if submitter.feature_level < COMMAND_LEVEL {
+        fields.description = None;
         for group in &mut groups {
             group.request.drop_hints();
         }

@@ -10,7 +10,7 @@ use crate::node::{LiveState, Node};
 use crate::views;
 
 /// The endpoints of a job or a task that need the right to change work, but only make a job of the caller's own.
-const MAKE_OWN_JOB: [&str; 2] = ["/v1/jobs/{id}/rerun", "/v1/tasks/{id}/verify"];
+const MAKE_OWN_JOB: [&str; 3] = ["/v1/jobs/{id}/rerun", "/v1/jobs/{id}/rerun-with", "/v1/tasks/{id}/verify"];
 
 /// The name under which tasks record that this principal has cancelled them.
 pub fn canceller(live: &LiveState, principal: &Principal) -> Canceller {

@@ -13,9 +13,9 @@ use grey_client::units::shown_size;
 use grey_client::{Progress, Reporter};
 use grey_taskfile::{JOB_SUBJECT, task_flags};
 
-use crate::cli::commands::work::run::TaskArguments;
 use crate::cli::flags::ProjectArguments;
 use crate::cli::output::{Output, table};
+use crate::cli::task_flags::TaskArguments;
 
 /// The flags of a task that the help lists. The others are accepted, so that those of `grey run` can be copied.
 const LISTED_FLAGS: [&str; 13] = [

@@ -1,20 +1,22 @@
 //! `grey job`: tasks that were submitted together.
 
+mod compare;
+mod publish;
 mod queue;
+mod rerun;
 mod waiting;
 
 use std::path::PathBuf;
 
-use grey_api::{Call, Client, ClientError, JobList, JobStatus, calls, queries};
-use grey_client::connection::names::{Names, Purpose, Selection, kind_of_id};
+use grey_api::{Client, JobStatus, calls};
+use grey_client::connection::job_filters::JobFilters;
+use grey_client::connection::names::{Names, Purpose, Selection};
 use grey_client::connection::routes::segment;
 use grey_client::connection::session::{Target, connect};
 use grey_client::connection::stop_signals::StopSignals;
-use grey_client::connection::submit::{note_duplicate, warn_of};
 use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::files::commit::commit_line;
 use grey_client::files::local_inputs::Reading;
-use grey_client::random::fresh_key;
 use grey_client::results::bundle::{save_bundle, tasks_of_job};
 use grey_client::results::cache::hits;
 use grey_client::results::destination::Destination;
@@ -66,6 +68,10 @@ pub enum JobCommand {
     },
     /// Show the results of a job's tasks
     Result(ResultArguments),
+    /// Compare runs in one table: their commits, the parameters in which they differ, and their metrics
+    Compare(compare::CompareArguments),
+    /// Write a directory with the results and proofs of a job, which a reader checks with `grey verify`
+    Publish(publish::PublishArguments),
     /// Compare the resources that a job has requested with those that it has used, and suggest a request
     Usage {
         /// The job [default: your latest job]
@@ -102,28 +108,7 @@ pub enum JobCommand {
     /// verdicts are missing or inconclusive
     Verdicts(VerdictsArguments),
     /// Run failed and cancelled tasks again, as a new job with the same inputs
-    Rerun {
-        /// The job
-        job: String,
-        /// Failed and cancelled tasks; this is the default
-        #[arg(long, conflicts_with_all = ["all", "tasks"])]
-        failed: bool,
-        /// All tasks
-        #[arg(long, conflicts_with = "tasks")]
-        all: bool,
-        /// Only these tasks, such as t7,t9..t12, STAGE or STAGE/ITEM
-        #[arg(long = "task", value_delimiter = ',', value_name = "TASKS")]
-        tasks: Vec<String>,
-        /// Idempotency key: repeating the command with the same key returns the same job
-        #[arg(long, value_parser = units::key)]
-        key: Option<String>,
-        /// Wait until the new job finishes, as `grey job wait` does
-        #[arg(long)]
-        wait: bool,
-        /// Directory or s3:// prefix for the results, as with `grey job result`
-        #[arg(long, value_name = "DIR", requires = "wait")]
-        results: Option<PathBuf>,
-    },
+    Rerun(Box<rerun::RerunArguments>),
     /// Delete the logs, output files and inputs of finished jobs. Their records, hashes and proofs remain
     #[command(after_help = "An input stays on the servers while another job uses it.")]
     Delete {
@@ -176,43 +161,50 @@ pub struct ResultArguments {
 /// Arguments of `grey job list`. All filters must match.
 #[derive(clap::Args)]
 pub struct ListArguments {
-    /// List only jobs of this name
-    #[arg(long, help_heading = "Filters")]
-    name: Option<String>,
-    /// List only jobs whose id, name (or else command), submitter or labels contain this text
-    #[arg(long, value_name = "TEXT", help_heading = "Filters")]
-    search: Option<String>,
-    /// List only jobs in this state: active, completed, failed or cancelled
-    #[arg(long, value_parser = units::state, help_heading = "Filters")]
-    state: Option<String>,
-    /// List only jobs with this label, such as team=a, or team for any value; may be repeated
-    #[arg(long = "label", value_name = "KEY[=VALUE]", help_heading = "Filters")]
-    labels: Vec<String>,
-    /// List only jobs of this tenant
-    #[arg(long, short, help_heading = "Filters")]
-    tenant: Option<String>,
-    /// List only jobs that this schedule has submitted
-    #[arg(long, value_name = "NAME", help_heading = "Filters")]
-    schedule: Option<String>,
-    /// List only jobs before this one
-    #[arg(long, help_heading = "Pages")]
-    before: Option<String>,
+    #[command(flatten)]
+    filters: FilterArguments,
     /// Maximum number of jobs; 0 for all [default: 20 in a table, else all]
     #[arg(long, help_heading = "Pages")]
     limit: Option<u64>,
 }
 
-impl ListArguments {
-    /// The request for the first page.
-    fn jobs(&self) -> Call<JobList, queries::Jobs> {
+#[derive(clap::Args)]
+struct FilterArguments {
+    /// Only jobs of this name
+    #[arg(long, help_heading = "Filters")]
+    name: Option<String>,
+    /// Only jobs whose id, name (or else command), submitter or labels contain this text
+    #[arg(long, value_name = "TEXT", help_heading = "Filters")]
+    search: Option<String>,
+    /// Only jobs in this state: active, completed, failed or cancelled
+    #[arg(long, value_parser = units::state, help_heading = "Filters")]
+    state: Option<String>,
+    /// Only jobs with this label, such as team=a, or team for any value; may be repeated
+    #[arg(long = "label", value_name = "KEY[=VALUE]", help_heading = "Filters")]
+    labels: Vec<String>,
+    /// Only jobs of this tenant
+    #[arg(long, short, help_heading = "Filters")]
+    tenant: Option<String>,
+    /// Only jobs that this schedule has submitted
+    #[arg(long, value_name = "NAME", help_heading = "Filters")]
+    schedule: Option<String>,
+    /// Only jobs before this one
+    #[arg(long, help_heading = "Pages")]
+    before: Option<String>,
+}
+
+impl FilterArguments {
+    fn filters(&self) -> Result<JobFilters, Error> {
+        self.before.as_deref().map(segment).transpose()?;
         let schedule = self.schedule.as_ref().map(|name| format!("schedule={name}"));
-        let jobs = calls::list_jobs()
-            .name(self.name.as_deref())
-            .search(self.search.as_deref())
-            .state(self.state.as_deref())
-            .tenant(self.tenant.as_deref())
-            .before(self.before.as_deref());
-        schedule.iter().chain(&self.labels).fold(jobs, |jobs, label| jobs.label(label.as_str()))
+        Ok(JobFilters {
+            name: self.name.clone(),
+            search: self.search.clone(),
+            state: self.state.clone(),
+            labels: schedule.into_iter().chain(self.labels.clone()).collect(),
+            tenant: self.tenant.clone(),
+            before: self.before.clone(),
+        })
     }
 }
 
@@ -257,7 +249,11 @@ fn webhook(status: &JobStatus) -> String {
 /// The job that a subcommand is about; it has no id if the subcommand is about several.
 async fn subject(command: &JobCommand, names: Names<'_>) -> Result<Selection, Error> {
     let (name, purpose) = match command {
-        JobCommand::List(_) | JobCommand::Queue | JobCommand::Delete { .. } | JobCommand::Cancel { .. } => {
+        JobCommand::List(_)
+        | JobCommand::Compare(_)
+        | JobCommand::Queue
+        | JobCommand::Delete { .. }
+        | JobCommand::Cancel { .. } => {
             return Ok(Selection::whole(""));
         }
         JobCommand::Status { job }
@@ -270,7 +266,8 @@ async fn subject(command: &JobCommand, names: Names<'_>) -> Result<Selection, Er
         | JobCommand::Verdicts(VerdictsArguments { job, .. })
         | JobCommand::Proof { job, .. }
         | JobCommand::Wait { job, .. } => (job.as_ref(), Purpose::Read),
-        JobCommand::Rerun { job, .. } => (Some(job), Purpose::Continue),
+        JobCommand::Rerun(arguments) => (Some(&arguments.job), Purpose::Continue),
+        JobCommand::Publish(arguments) => (arguments.job.as_ref(), Purpose::Read),
         JobCommand::Timeout { job, .. } => (Some(job), Purpose::Change),
     };
     Ok(Selection::whole(&names.job(name.map(String::as_str), purpose).await?))
@@ -290,10 +287,9 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
             JobCommand::Status { .. } => show(&client, job, output).await,
             JobCommand::Queue => queue::show(&client, output).await,
             JobCommand::List(arguments) => {
-                arguments.before.as_deref().map(segment).transpose()?;
+                let jobs = arguments.filters.filters()?.request();
                 let next =
-                    paging::print(&client, arguments.jobs(), output.row_limit(arguments.limit, 20), output)
-                        .await?;
+                    paging::print(&client, jobs, output.row_limit(arguments.limit, 20), output).await?;
                 if let Some(next) = next {
                     output.note(&format!("there are more: add --before {next}, or --limit 0 for all"));
                 }
@@ -337,26 +333,9 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 }
                 wait_and_fetch(&client, job, results.as_ref(), output).await
             }
-            JobCommand::Rerun { all, tasks, key, wait: waits, results, .. } => {
-                let results = destination(results.as_deref()).await?;
-                let tasks = if tasks.is_empty() {
-                    None
-                } else {
-                    Some(ranges(&with_ids(&client, job, tasks).await?)?)
-                };
-                let key = key.clone().map_or_else(fresh_key, Ok)?;
-                let rerun = calls::rerun_job(job, Some(&key)).which(all.then_some("all"));
-                let created = client.call(rerun.tasks(tasks.as_deref()).refuse_unplaceable(*waits)).await?;
-                note_duplicate(&created, output);
-                warn_of(&created.notes, output);
-                if *waits {
-                    output.note(&format!("job {} with {} task(s)", created.job, created.tasks));
-                    return wait_and_fetch(&client, &created.job, results.as_ref(), output).await;
-                }
-                output.result(&created, || format!("{}\n", created.job))?;
-                output.note(&format!("{} task(s); next: grey job wait {}", created.tasks, created.job));
-                Ok(0)
-            }
+            JobCommand::Rerun(arguments) => rerun::rerun(arguments, job, &client, target, output).await,
+            JobCommand::Compare(arguments) => compare::compare(arguments, names, output).await,
+            JobCommand::Publish(arguments) => publish::publish(arguments, job, &client, output).await,
             JobCommand::Delete { jobs } => {
                 for job in &names.jobs(jobs, Purpose::Delete).await? {
                     let deleted = client.call(calls::delete_job_content(job)).await?;
@@ -466,56 +445,6 @@ async fn result(
         tasks.finish()?;
     }
     finished.map(|()| least)
-}
-
-/// Replaces the stages and items among the tasks of a job by their ids.
-async fn with_ids(client: &Client, job: &str, tasks: &[String]) -> Result<Vec<String>, Error> {
-    let mut ids = Vec::new();
-    for task in tasks {
-        if task.is_empty()
-            || task.parse::<u64>().is_ok()
-            || task.split("..").any(|end| kind_of_id(end).is_some())
-        {
-            ids.push(task.clone());
-        } else {
-            ids.extend(
-                Selection::part_of(job, task)
-                    .tasks(client, usize::MAX)
-                    .await?
-                    .into_iter()
-                    .map(|task| task.id),
-            );
-        }
-    }
-    Ok(ids)
-}
-
-/// Checks tasks and ranges of tasks, and joins them to a query parameter. Neighbours become 1 range.
-fn ranges(tasks: &[String]) -> Result<String, Error> {
-    let number = |task: &str| task.strip_prefix('t')?.parse::<u64>().ok();
-    let mut ranges: Vec<(&str, &str)> = Vec::new();
-    for task in tasks {
-        let (first, last) = task.split_once("..").unwrap_or((task, task));
-        let (first, last) = (segment(first)?, segment(last)?);
-        let ascends =
-            |first, last| number(first).zip(number(last)).is_some_and(|(first, last)| first <= last);
-        match ranges.last_mut() {
-            Some((begin, end))
-                if ascends(begin, end)
-                    && ascends(first, last)
-                    && number(end).and_then(|end| end.checked_add(1)) == number(first) =>
-            {
-                *end = last
-            }
-            _ => ranges.push((first, last)),
-        }
-    }
-    let text = |(first, last): &(&str, &str)| {
-        if first == last { (*first).to_owned() } else { format!("{first}..{last}") }
-    };
-    let text = ranges.iter().map(text).collect::<Vec<_>>().join(",");
-    grey_request::ranges(&text).map_err(|problem| ClientError::Refused(Box::new(problem)))?;
-    Ok(text)
 }
 
 async fn proofs(

@@ -2,23 +2,25 @@
 
 use std::path::PathBuf;
 
+use clap::Arg;
 use clap::builder::Resettable;
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use grey_api::JobRequest;
 use grey_client::error::Error;
 use grey_client::files::local_inputs::is_set;
 use grey_client::inside::ports::Mapping;
 use grey_client::units;
-use grey_taskfile::{FILES_SUBJECT, FlaggedTask, JOB_SUBJECT, RESULTS_SUBJECT, task_flags};
-use serde_json::Value as Json;
+use grey_taskfile::{FILES_SUBJECT, GridParameter, JOB_SUBJECT, RESULTS_SUBJECT, task_flags};
 
 use crate::cli::commands::work::inside::port::mapping;
 use crate::cli::flags::{ProjectArguments, ReadingArguments};
+use crate::cli::output::runs::TableArguments;
+use crate::cli::task_flags::TaskArguments;
 
+const SWEEP_SUBJECT: &str = "Sweep";
 const SESSION_SUBJECT: &str = "Terminal and ports";
 
 /// The flags that most people need, for `-h`: the long name, a use, and its effect.
-pub const COMMON_FLAGS: [(&str, &str, &str); 13] = [
+pub const COMMON_FLAGS: [(&str, &str, &str); 14] = [
     ("cpu", "--cpu 4", "CPU cores for the task"),
     ("memory", "--memory 16GiB", "Memory for the task"),
     ("gpu", "--gpu 1", "GPUs for the task"),
@@ -29,6 +31,7 @@ pub const COMMON_FLAGS: [(&str, &str, &str); 13] = [
     ("in", "--in data.csv", "Send one more file or directory"),
     ("results", "--results out", "Fetch new and changed files into this directory"),
     ("env", "-e, --env NAME=VALUE", "Set an environment variable"),
+    ("each", "--each lr=0.1,0.01", "Run once for each value of {lr}, and compare the runs"),
     ("interactive", "-it, --interactive", "Give the program a terminal"),
     ("detach", "-d, --detach", "Run in the background; `grey attach` follows it"),
     ("port", "-p, --port 8888", "Forward a local port to the task"),
@@ -50,9 +53,17 @@ pub fn for_shell(argument: Arg) -> Arg {
             argument.required_unless_present(Resettable::Reset).help("The shell [default: bash, else sh]")
         }
         "interactive" => argument.default_value("true").hide(true),
-        "detach" => argument.hide(true),
+        "detach" | "each" => argument.hide(true),
         name if name == "linger" || COMMON_FLAGS.iter().any(|(common, ..)| *common == name) => argument,
         _ => argument.hide(true),
+    }
+}
+
+/// The flags of a table belong to a sweep.
+fn for_sweep(argument: Arg) -> Arg {
+    match argument.get_id().as_str() {
+        "sort" | "reverse" | "csv" => argument.requires("each").help_heading(SWEEP_SUBJECT),
+        _ => argument,
     }
 }
 
@@ -65,6 +76,7 @@ Examples:
   grey run --out '*.png' --results plots -- sh -c 'plot > \"$GREY_OUT/a.png\"'
   grey run --project . --results out -- python3 train.py
   grey run --project . --dry-run
+  grey run --cache --each lr=0.1,0.01 --each seed=1..3 -- python3 train.py --lr {lr} --seed {seed}
   grey run -it python3
   grey run --detach --timeout 8h -- python3 train.py
   grey run --port 8888 --timeout 8h -- jupyter lab --no-browser
@@ -88,6 +100,7 @@ pipe or a file, the command exits with 125 instead. `--buffered` waits, and prin
 
 Ctrl-C sends the program SIGINT, and waits for it until you press Ctrl-C again. SIGTERM cancels the task. A closed pipe, as
 with `| head`, does not.")]
+#[command(mut_args = for_sweep)]
 pub struct RunArguments {
     #[command(flatten)]
     pub task: TaskArguments,
@@ -95,6 +108,17 @@ pub struct RunArguments {
     pub reading: ReadingArguments,
     #[command(flatten)]
     pub setting: ProjectArguments,
+    /// Run the command for each value, in place of {NAME}; several make a grid. Values are a list such as 0.1,0.01, or a
+    /// range such as 1..3. Each run's files arrive in grey-results, and a table compares their metrics
+    #[arg(long, value_name = "NAME=VALUES", help_heading = SWEEP_SUBJECT)]
+    #[arg(conflicts_with_all = ["port", "proof", "buffered", "gang"])]
+    pub each: Vec<GridParameter>,
+    /// Maximum number of runs at the same time
+    #[arg(long, short = 'j', value_name = "TASKS", requires = "each", help_heading = SWEEP_SUBJECT)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    parallel: Option<u32>,
+    #[command(flatten)]
+    pub table: TableArguments,
     /// Run the program interactively in your terminal, as `grey shell` does; `-it` for short
     #[arg(long, help_heading = SESSION_SUBJECT)]
     pub interactive: bool,
@@ -163,6 +187,7 @@ impl RunArguments {
         let obstacles = [
             (self.detach, "--detach"),
             (self.buffered, "--buffered"),
+            (!self.each.is_empty(), "--each"),
             (self.print_task_file, "--print-task-file"),
             (self.task.0.reads_own_stdin(), "--stdin"),
         ];
@@ -177,6 +202,7 @@ impl RunArguments {
     pub fn job(&self) -> JobRequest {
         JobRequest {
             tenant: self.tenant.clone(),
+            parallel: self.parallel,
             notify: self.notify.clone(),
             notify_secret: self.notify_secret.clone(),
             after: self.after.clone(),
@@ -184,52 +210,6 @@ impl RunArguments {
             after_failure: self.after_failure.clone(),
             ..JobRequest::default()
         }
-    }
-}
-
-/// The flags that set keys of the task.
-pub struct TaskArguments(pub FlaggedTask);
-
-impl clap::Args for TaskArguments {
-    fn augment_args(command: Command) -> Command {
-        command.args(task_flags().into_iter().map(|flag| {
-            let action = if flag.is_repeated() { ArgAction::Append } else { ArgAction::Set };
-            let argument = Arg::new(flag.long()).long(flag.long()).short(flag.short()).action(action);
-            let argument =
-                argument.value_name(flag.value_name()).help(flag.help()).help_heading(flag.subject());
-            let argument = match flag.value_alone() {
-                Some(value) => argument.num_args(0..=1).require_equals(true).default_missing_value(value),
-                None => argument,
-            };
-            match flag.takes_path() {
-                true => argument.value_parser(value_parser!(PathBuf)),
-                false => argument.value_parser(move |text: &str| flag.parse(text)),
-            }
-        }))
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        TaskArguments::augment_args(command)
-    }
-}
-
-impl clap::FromArgMatches for TaskArguments {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<TaskArguments, clap::Error> {
-        let mut arguments = TaskArguments(FlaggedTask::default());
-        arguments.update_from_arg_matches(matches).map(|()| arguments)
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        for flag in task_flags() {
-            if flag.takes_path() {
-                let paths = matches.get_many::<PathBuf>(flag.long()).into_iter().flatten();
-                paths.for_each(|path| self.0.add_path(flag, path.clone()));
-            } else {
-                let values = matches.get_many::<Json>(flag.long()).into_iter().flatten();
-                values.for_each(|value| self.0.add(flag, value.clone()));
-            }
-        }
-        Ok(())
     }
 }
 

@@ -4,11 +4,12 @@ mod arguments;
 mod attach;
 mod following;
 mod interactive;
+mod sweep;
 
 use std::io::IsTerminal;
 use std::path::Path;
 
-pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, TaskArguments, for_shell, with_options};
+pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, for_shell, with_options};
 pub use attach::{AttachArguments, attach};
 use following::{Following, block_on_run};
 use grey_api::{OfferedInput, Reason, TaskRequest};
@@ -41,7 +42,10 @@ pub fn destination_of(named: Option<&Path>, place: Option<&Path>) -> Result<Opti
 
 pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result<u8, Error> {
     arguments.check_terminal()?;
-    let flags = arguments.setting.flags(&arguments.task.0, output)?;
+    let flags = arguments.setting.flags(&arguments.task.0, output)?.with_grid(arguments.each.clone());
+    if !arguments.each.is_empty() && !arguments.print_task_file {
+        return sweep::run(arguments, &flags, target, output);
+    }
     let project = flags.project().filter(|_| arguments.interactive);
     let named = arguments.results.as_deref();
     let results =
@@ -164,7 +168,9 @@ fn offer_input(
     let is_command = facts.iter().all(|facts| facts.kind == Kind::Command);
     match Offer::here().map_err(|error| Error::io("read", "standard input", &error))? {
         Offer::Nothing => Ok(None),
-        Offer::Data(source) if is_command && !arguments.detach && task.gang.is_none() => {
+        Offer::Data(source)
+            if is_command && !arguments.detach && task.gang.is_none() && arguments.each.is_empty() =>
+        {
             task.offered_input = Some(OfferedInput::Streamed);
             Ok(Some(source))
         }

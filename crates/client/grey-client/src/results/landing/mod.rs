@@ -490,6 +490,11 @@ fn create_ignored_directory(all: &Path) -> io::Result<()> {
     }
 }
 
+/// Creates the directory for the results of sweeps, which Git ignores.
+pub fn create_sweep_directory(path: &Path) -> Result<(), Error> {
+    create_ignored_directory(path).map_err(|error| Error::io("create", path.display(), &error))
+}
+
 fn new_kept_directory(all: &Path) -> io::Result<PathBuf> {
     create_ignored_directory(all)?;
     let mut number = 0_u64;

@@ -137,7 +137,7 @@ impl<'a> Update<'a> {
         let mut record = Record::open(landing.map(Landing::top), pipeline.name, pipeline.task_file);
         // A stage that is gone may have a new name, so its files stay until all stages have succeeded.
         let has_all_tasks = pipeline.has_all_tasks == Some(true);
-        if has_all_tasks && has_succeeded {
+        if has_all_tasks && has_succeeded && !pipeline.remembered.lacks_stages {
             for stage in record.stages().keys() {
                 stages.entry(stage.clone()).or_default();
             }

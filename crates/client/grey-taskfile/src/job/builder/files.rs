@@ -86,7 +86,9 @@ impl Builder<'_> {
                 }
             }
             let may_move = defaults.gives_project(&options) && !options.contains_key("workdir");
-            if may_move && is_command && entry.each.is_none() && !defaults.below.is_empty() {
+            // The path of a file among the items would be wrong there, and a grid has none.
+            let has_only_texts = entry.each.as_ref().is_none_or(|each| each.grid.is_some());
+            if may_move && is_command && has_only_texts && !defaults.below.is_empty() {
                 entry.start_below(&defaults.below, &mut options);
                 place.start = Some(defaults.below.trim_end_matches('/').to_owned());
             } else if place.unnamed_project.is_some() {
@@ -97,13 +99,12 @@ impl Builder<'_> {
         if self.is_version_2 || defaults.is_some_and(|defaults| defaults.has_file()) {
             options.entry("keep_on_cancel").or_insert(true.into());
         }
-        // The flag is a default, but `refresh` also replaces the setting of a task that is cached anyway.
-        let own_cache = options.get("cache");
-        let is_replaced = self.cache == Some("refresh") && own_cache.is_some_and(|own| *own != "off");
-        if let Some(cache) = self.cache
-            && (own_cache.is_none() || is_replaced)
-        {
-            options.insert("cache".to_owned(), cache.into());
+        // The flag is a default, but `refresh` and `off` also replace the setting of a task that is cached.
+        if let Some(cache) = self.overrides.and_then(|overrides| overrides.cache.as_deref()) {
+            let is_replaced = |own: &Value| matches!(cache, "refresh" | "off") && *own != "off";
+            if options.get("cache").is_none_or(is_replaced) {
+                options.insert("cache".to_owned(), cache.into());
+            }
         }
         (options, place)
     }
@@ -198,7 +199,8 @@ impl Builder<'_> {
             place.has_own_setup,
         );
         if let Some(top) = &project {
-            let mut part = ProjectPart::default();
+            let mut part =
+                ProjectPart { task_file: self.unsent_task_file(top, entry), ..ProjectPart::default() };
             if let Some(files) = &entry.project_files {
                 let listing = self.projects.listing(top, inputs);
                 let only =
@@ -220,6 +222,22 @@ impl Builder<'_> {
             }
         }
         (options, environment)
+    }
+
+    /// The path of the task file in a project, unless the task needs it.
+    fn unsent_task_file(&self, top: &Path, entry: &Entry) -> Option<String> {
+        let name = self.file?.file_name()?.to_str()?;
+        // A program that gets the name of the file will read it.
+        if self.rules == Rules::Released || entry.command.iter().any(|word| word.contains(name)) {
+            return None;
+        }
+        let file = self.directory.canonicalize().ok()?.join(name);
+        let below = grey_files::portable(file.strip_prefix(top.canonicalize().ok()?).ok()?);
+        let path = String::from_utf8(below).ok()?;
+        if self.was_sent.is_some_and(|was_sent| was_sent(&path)) {
+            return None;
+        }
+        Some(path)
     }
 
     /// The names of the stages that finish before a task, also through others.

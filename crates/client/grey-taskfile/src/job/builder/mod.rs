@@ -2,6 +2,8 @@
 
 mod beside;
 mod files;
+mod metrics;
+mod range;
 mod times;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,18 +17,21 @@ use grey_inputs::{Error, Image, Inputs};
 use grey_io::pattern::Pattern;
 use grey_io::suggest::closest_match;
 use grey_proof::{DIRECTORY_MARK, Digest};
-use grey_request::{Calendar, amount, check_job, names_index, quote_placeholders};
+use grey_request::{Calendar, StageRangeError, amount, check_job, names_index, quote_placeholders};
 use serde::Deserialize;
 use serde_json::Value;
 
+pub use self::range::EARLIER_JOB;
 use self::times::TimeLists;
 use super::braces::Array;
+use super::description::Description;
 use super::empty::EmptyTasks;
 use super::gather;
 use super::index::IndexSearch;
 use super::items::{self, Each, Items, Origin};
 use super::local_inputs::{resolved, said};
 use super::mentions::Mentions;
+use super::overrides::Overrides;
 use super::project_files::{Projects, declared};
 use super::released::Rules;
 use crate::keys::options::{self, Options};
@@ -96,6 +101,8 @@ struct Entry {
     outputs: Vec<String>,
     #[serde(default)]
     optional_outputs: Vec<String>,
+    #[serde(default)]
+    metrics: Vec<String>,
     #[serde(flatten)]
     options: Options,
 }
@@ -143,8 +150,11 @@ pub struct Context<'a> {
     /// As seen from the document's directory.
     pub defaults: Option<&'a ProjectDefaults>,
     pub rules: Rules,
-    /// The value of `grey submit --cache`.
-    pub cache: Option<&'a str>,
+    pub overrides: Option<&'a Overrides>,
+    /// The document's own file. Its reader sets it.
+    pub file: Option<&'a Path>,
+    /// For `grey verify`: whether tasks have got a path of their project. Earlier versions sent the task file.
+    pub was_sent: Option<&'a dyn Fn(&str) -> bool>,
     /// For `grey verify`: whether arrays get their index as they do with that flag, although they stay uncached.
     pub is_indexed_as_cached: bool,
 }
@@ -166,6 +176,16 @@ pub struct Prepared {
     pub grids: BTreeMap<String, Option<Digest>>,
     /// The real path of the task file.
     pub file: Option<PathBuf>,
+    /// The directory at which the paths of the document start.
+    pub directory: PathBuf,
+    /// The real path of the project around that directory.
+    pub project: Option<PathBuf>,
+    /// It lacks its directory. A document from a pipe has none.
+    pub description: Option<Description>,
+    /// The patterns of the files that tasks name as their metrics.
+    pub metrics: BTreeSet<String>,
+    /// Whether the flags have left out some stages of the file.
+    pub lacks_stages: bool,
     /// For each task of the request.
     pub facts: Vec<TaskFacts>,
     /// False if the project has `like_shell = false`.
@@ -203,7 +223,13 @@ pub(super) struct Builder<'a> {
     project_defaults: Option<&'a ProjectDefaults>,
     index_search: IndexSearch,
     rules: Rules,
-    cache: Option<&'a str>,
+    overrides: Option<&'a Overrides>,
+    file: Option<&'a Path>,
+    was_sent: Option<&'a dyn Fn(&str) -> bool>,
+    /// The flags name a stage that the file lacks, which is no problem of one of its lines.
+    pub(super) range_error: Option<StageRangeError>,
+    /// The stages that do not run, with the facts that decide where their files arrive.
+    skipped: Vec<TaskRequest>,
     is_indexed_as_cached: bool,
     times: TimeLists,
     mentions: Mentions,
@@ -242,18 +268,25 @@ impl<'a> Builder<'a> {
         directory: &'a Path,
         problems: Problems<'a>,
         inputs: Inputs,
-        Context { defaults, rules, cache, is_indexed_as_cached }: Context<'a>,
+        Context { defaults, rules, overrides, file, was_sent, is_indexed_as_cached }: Context<'a>,
     ) -> Builder<'a> {
         if let Some(defaults) = defaults {
             defaults.note_use(&inputs);
         }
         let is_like_shell = defaults.is_none_or(|defaults| defaults.is_like_shell);
+        let prepared = Prepared {
+            inputs,
+            is_like_shell,
+            directory: Path::new(".").join(directory),
+            project: defaults.map(|defaults| defaults.root().to_owned()),
+            ..Prepared::default()
+        };
         Builder {
             format,
             directory,
             problems,
             first_error: None,
-            prepared: Prepared { inputs, is_like_shell, ..Prepared::default() },
+            prepared,
             positions: Vec::new(),
             archives: BTreeMap::new(),
             empty: EmptyTasks::default(),
@@ -263,7 +296,11 @@ impl<'a> Builder<'a> {
             project_defaults: defaults,
             index_search: IndexSearch::default(),
             rules,
-            cache,
+            overrides,
+            file,
+            was_sent,
+            range_error: None,
+            skipped: Vec::new(),
             is_indexed_as_cached,
             times: TimeLists::default(),
             mentions: Mentions::default(),
@@ -300,7 +337,9 @@ impl<'a> Builder<'a> {
         self.prepared.schedule = job.schedule;
         (request.notify, request.notify_secret) = (job.notify, job.notify_secret);
         let names: BTreeSet<String> = job.task.iter().map(|entry| entry.name.clone()).collect();
-        for entry in &job.task {
+        for entry in &mut job.task {
+            self.overrides.inspect(|overrides| overrides.apply(&mut entry.options, &job.defaults));
+            self.add_metrics(entry, &job.defaults);
             let paths = entry.options.get("output_paths").or(job.defaults.get("output_paths"));
             let paths = paths.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
             let outputs =
@@ -311,8 +350,14 @@ impl<'a> Builder<'a> {
             self.has_files_in_place |= entry.inputs.iter().any(Input::is_in_place);
             self.add_mentions(entry, &job.defaults);
         }
+        self.label_metrics();
+        let selected = self.selected_stages(&job.task);
         for (position, entry) in job.task.into_iter().enumerate() {
             self.check_names(position, &entry, &names);
+            if !selected.contains(&entry.name) {
+                self.skip(entry);
+                continue;
+            }
             self.add_task(position, entry, &job.defaults);
             // Each task has a copy of `defaults` and of its list of inputs, so a small file can fill the memory.
             if self.tasks_bytes > MAX_REQUEST_BYTES {
@@ -327,6 +372,7 @@ impl<'a> Builder<'a> {
         if self.rules == Rules::Present {
             self.complete_tasks();
         }
+        self.link_to_earlier_job();
     }
 
     /// Applies the rules that 0.5.0 lacked: placeholders in a line of shell, and outputs that nobody has named.
@@ -341,7 +387,10 @@ impl<'a> Builder<'a> {
                 self.problems.note(&at(*position, &["command".into()]), error.to_string());
             }
         }
+        let running = tasks.len();
+        tasks.extend_from_slice(&self.skipped);
         gather::gather_only_rows(tasks, &self.only_rows);
+        tasks.truncate(running);
     }
 
     /// Finds the mistakes that the author of a task file should hear of before its submission.

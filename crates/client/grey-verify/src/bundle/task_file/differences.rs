@@ -7,16 +7,25 @@ use grey_request::{ProgramDifference, RUN_AS_VARIABLE, TaskSpec, program_differe
 use crate::statements::Circumstances;
 use crate::verdict::Gap;
 
-/// No task file names a user. The statement does, and `--user` compares it.
-fn beside_the_user(own: &Program, signed: &Program) -> impl Iterator<Item = ProgramDifference> + use<> {
+/// The variables that Grey sets, and that no task file names. `--user` compares the user, and `--commit` the files.
+const SET_BY_GREY: [&str; 2] = [RUN_AS_VARIABLE, grey_variables::COMMIT];
+
+fn beside_added_variables(
+    own: &Program,
+    signed: &Program,
+) -> impl Iterator<Item = ProgramDifference> + use<> {
     let differences = program_differences(own, signed).into_iter();
-    differences.filter(|one| !matches!(one, ProgramDifference::Variable(name, _) if name == RUN_AS_VARIABLE))
+    differences.filter(
+        |one| !matches!(one, ProgramDifference::Variable(name, _) if SET_BY_GREY.contains(&name.as_str())),
+    )
 }
 
 pub(super) fn is_same_program(own: &Program, signed: &Program) -> bool {
-    let has_user = || signed.environment.iter().any(|(name, _)| name == RUN_AS_VARIABLE);
+    let has_added = || signed.environment.iter().any(|(name, _)| SET_BY_GREY.contains(&name.as_str()));
     own == signed
-        || (own.command == signed.command && has_user() && beside_the_user(own, signed).next().is_none())
+        || (own.command == signed.command
+            && has_added()
+            && beside_added_variables(own, signed).next().is_none())
 }
 
 pub(super) fn of_program(spec: &TaskSpec, own: &Program, signed: &Program) -> Vec<String> {
@@ -35,7 +44,7 @@ pub(super) fn of_program(spec: &TaskSpec, own: &Program, signed: &Program) -> Ve
         }
         ProgramDifference::Placeholders => Some("other columns or placeholders".to_owned()),
     };
-    let mut found: Vec<String> = beside_the_user(own, signed).filter_map(said).collect();
+    let mut found: Vec<String> = beside_added_variables(own, signed).filter_map(said).collect();
     found.dedup();
     found
 }

@@ -286,6 +286,8 @@ task_options! {
         placement: Arc<PlacementRules> = 81, since 36;
         /// The people who have cancelled tasks of this group, earliest first. The state sets it.
         cancellations: Arc<[Cancellation]> = 91, since LAB_LEVEL;
+        /// The way in which a client has made the job. The cluster does not read it. Only the first group has it.
+        description: Arc<str> = 120, since COMMAND_LEVEL;
     }
 }
 

@@ -162,6 +162,7 @@ pub struct JobSettings<'a> {
     pub after_jobs: Option<&'a [AfterJob]>,
     pub after_failure: Option<&'a [JobId]>,
     pub webhook: Option<&'a JobWebhook>,
+    pub description: Option<&'a Arc<str>>,
     /// Only in a submission, and there in the first group that uses them.
     pub sealed_env: Option<&'a SealedVariables>,
 }
@@ -317,6 +318,7 @@ impl TaskSpec {
             after_jobs: options.after_jobs.as_deref(),
             after_failure: options.after_failure.as_deref(),
             webhook: options.webhook.as_ref(),
+            description: options.description.as_ref(),
             sealed_env: options.sealed_env.as_deref(),
         }
     }
@@ -384,8 +386,8 @@ impl<'a> JobSettings<'a> {
     /// The settings of a job that repeats this one. It starts at once.
     #[must_use]
     pub fn for_rerun(self) -> JobSettings<'a> {
-        let JobSettings { webhook, after_jobs: _, after_failure: _, sealed_env: _ } = self;
-        JobSettings { webhook, ..JobSettings::default() }
+        let JobSettings { webhook, description, after_jobs: _, after_failure: _, sealed_env: _ } = self;
+        JobSettings { webhook, description, ..JobSettings::default() }
     }
 
     /// Whether the job runs only if `job` does not succeed.
@@ -509,6 +511,7 @@ impl Task<'_> {
             after_jobs: job.after_jobs.map(<[_]>::to_vec),
             after_failure: job.after_failure.map(<[_]>::to_vec),
             webhook: job.webhook.cloned(),
+            description: job.description.cloned(),
             sealed_env: job.sealed_env.cloned().map(Box::new),
 
             listed_bytes: facts.listed_bytes,

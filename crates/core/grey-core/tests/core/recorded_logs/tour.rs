@@ -313,6 +313,7 @@ impl Tour {
             options.absent_files = Some(["data".to_owned()].into());
             options.output_directories = Some(());
             options.keep_all = Some(());
+            options.description = Some("{}".into());
             options.environment_layers = Some(vec![blob(30, 100)]);
             options.environment_parts = Some(1_000);
         });

@@ -7,8 +7,10 @@ mod events;
 pub(crate) mod notes;
 pub(crate) mod overview;
 pub(crate) mod queue;
+pub(crate) mod rerun;
 pub(crate) mod resources;
 mod results;
+pub(crate) mod runs;
 pub(crate) mod verification;
 
 use std::collections::BTreeMap;
@@ -486,6 +488,12 @@ impl TaskRequest {
 impl JobRequest {
     /// A job with this label is cancelled when no long poll has waited for it for that time, such as `30s`.
     pub const CLIENT_TIMEOUT_LABEL: &str = "grey.client-timeout";
+
+    /// Leaves out the fields that a cluster below the feature level 38 lacks, unless a wrong result could follow.
+    pub fn drop_hints(&mut self) {
+        self.description = None;
+        self.tasks.iter_mut().for_each(TaskRequest::drop_hints);
+    }
 }
 
 /// A job of tasks, accepted as a whole or not at all.
@@ -531,6 +539,10 @@ pub struct JobRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(max_length = 128)]
     pub notify_secret: Option<String>,
+    /// The task file and the flags from which a client has made the job, for `grey job publish`. The cluster only stores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_length = 65_536)]
+    pub description: Option<String>,
     /// The tasks, in the order of their ids.
     #[schema(min_items = 1, max_items = 10_000)]
     pub tasks: Vec<TaskRequest>,
