@@ -274,9 +274,7 @@ class Client(Operations):
         state: str | None = None,
     ) -> Iterator[JobStatus]:
         """All jobs, newest first. `labels` are a dictionary, or strings such as `team=a`, or `team` for any value."""
-        if isinstance(labels, Mapping):
-            labels = [f"{key}={value}" for key, value in labels.items()]
-        query = {"tenant": tenant, "name": name, "label": labels, "state": state}
+        query = {"tenant": tenant, "name": name, "label": label_filters(labels), "state": state}
         return cast("Iterator[JobStatus]", self._pages("/v1/jobs", "jobs", "before", query))
 
     def task(self, task: str, *, wait: float = 0) -> TaskStatus:
@@ -333,6 +331,44 @@ class Client(Operations):
                 yield cast("EventMessage", {"kind": "lagged", "missed": None, "id": ""})
 
     # Results
+
+    def compare(
+        self,
+        *jobs: str,
+        sort: str | Sequence[str] = (),
+        reverse: bool = False,
+        metrics: str | Sequence[str] = (),
+        name: str | None = None,
+        search: str | None = None,
+        labels: Mapping[str, str] | Sequence[str] = (),
+        state: str | None = None,
+        tenant: str | None = None,
+        limit: int | None = None,
+        all_projects: bool = False,
+    ) -> list[dict[str, Any]]:
+        """The table of `grey job compare`, with a dictionary for each task. `pandas.DataFrame` takes it as it is.
+
+        Without `jobs`, it has the recent jobs of the project around the working directory that match the filters.
+        A missing value is `None`. `metrics` are patterns of further output files with metrics.
+        """
+        filters = {"name": name, "search": search, "labels": label_filters(labels), "state": state, "tenant": tenant}
+        choice = {
+            "jobs": jobs,
+            "filters": filters,
+            "limit": limit,
+            "all_projects": all_projects,
+            "metrics": as_list(metrics),
+            "sort": as_list(sort),
+            "reverse": reverse,
+        }
+        response = self._transport.call({"call": "compare", "choice": choice, "directory": written_path(Path.cwd())})
+        rows: list[dict[str, Any]] = json.loads(response.content)
+        for row in rows:
+            for metric in response.answer["metrics"]:
+                # JSON has no NaN and no infinity, so these arrive as texts.
+                if isinstance(row[metric], str):
+                    row[metric] = float(row[metric])
+        return rows
 
     def logs(self, task: str, stream: Stream = "stdout", *, offset: int = 0, attempt: int | None = None) -> bytes:
         """Return the output of a task so far."""
@@ -554,6 +590,18 @@ def waits(timeout: float | None, what: str) -> Iterator[tuple[float, float | Non
         yield max(left, 0), deadline
         if deadline is not None and time.monotonic() >= deadline:
             raise TimeoutError(f"{what} has not ended within {timeout:g} s")
+
+
+def as_list(texts: str | Sequence[str]) -> list[str]:
+    """One text or several."""
+    return [texts] if isinstance(texts, str) else list(texts)
+
+
+def label_filters(labels: Mapping[str, str] | Sequence[str]) -> list[str]:
+    """Labels as the filters of a list of jobs."""
+    if isinstance(labels, Mapping):
+        return [f"{key}={value}" for key, value in labels.items()]
+    return as_list(labels)
 
 
 def random_key() -> str:
