@@ -61,7 +61,7 @@ pub enum Command {
     #[command(subcommand)]
     Environment(environment::EnvironmentCommand),
     /// Submit a job from a task file
-    Submit(submit::SubmitArguments),
+    Submit(Box<submit::SubmitArguments>),
     /// Run a command for each line of standard input, with the files it names
     Map(Box<map::MapArguments>),
     /// Run the local cluster in the foreground, and serve its API on the loopback interface

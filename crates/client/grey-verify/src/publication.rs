@@ -208,15 +208,15 @@ impl Publication {
         if !needs.gaps.is_empty() {
             text += "\nThe study is incomplete: without `--allow`, the verdict says what could not be compared.\n";
         }
-        let directory =
-            shell_word(if self.description.directory.is_empty() { "." } else { &self.description.directory });
+        let enter = match self.description.directory.as_str() {
+            "" => String::new(),
+            directory => format!("cd {}\n", shell_word(directory)),
+        };
         let submit = match &self.description.task_file {
             Some(file) => format!("grey submit {} --wait --results mine", shell_word(file)),
             None => format!("grey submit - --wait --results mine < DIRECTORY/{TASK_FILE}"),
         };
-        text += &format!(
-            "\n## Run the job again\n\n```sh\ngit checkout {commit}\ncd {directory}\n{submit}\n```\n"
-        );
+        text += &format!("\n## Run the job again\n\n```sh\ngit checkout {commit}\n{enter}{submit}\n```\n");
         if !self.description.changes().is_empty() {
             text += &format!("\nThe author has also given flags, which `{MANIFEST}` lists.\n");
         }

@@ -1,13 +1,12 @@
 //! Writes the task document for the calls of a function, from the options that a program has given.
 
-use grey_document::syntax::{self, Format, Value};
 use grey_inputs::{Error, Inputs};
 use serde_json::{Value as Json, json};
 
 use super::builder::Prepared;
 use super::flagged::prepare_document;
+use super::task_keys;
 use crate::keys::options::{self, Options};
-use crate::keys::reader::Reader;
 use crate::keys::shape::Shape;
 use crate::keys::tables::TASK;
 use crate::project::ProjectDefaults;
@@ -27,25 +26,7 @@ impl CallOptions {
     /// # Errors
     /// All problems of its values.
     pub fn read(keys: &Json) -> Result<CallOptions, Error> {
-        let text = keys.to_string();
-        let unreadable = || Error::usage("the options are not a table of keys and values");
-        let document = syntax::parse(Format::Json, &text).map_err(|_| unreadable())?;
-        let Value::Table(entries) = &document.value else { return Err(unreadable()) };
-        // `key = value` is how Python writes an option, too.
-        let mut reader = Reader::new(Format::Toml, &document);
-        let mut options = Options::new();
-        for (key, node) in entries {
-            let name = &*key.name;
-            let field =
-                TASK.field(name).ok_or_else(|| Error::usage(format!("there is no option `{name}`")))?;
-            options.extend(reader.read_key(name, node, &field.shape).map(|value| (name.to_owned(), value)));
-        }
-        reader.problems.into_message().map_err(Error::usage)?;
-        Ok(CallOptions(options))
-    }
-
-    pub(super) fn into_options(self) -> Options {
-        self.0
+        task_keys::read(keys).map(CallOptions)
     }
 
     /// These options of a function on top of those of its executor.

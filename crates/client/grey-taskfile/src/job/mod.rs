@@ -28,6 +28,7 @@ mod project_files;
 mod released;
 mod sweep;
 mod table;
+mod task_keys;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

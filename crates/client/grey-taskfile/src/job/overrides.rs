@@ -4,7 +4,7 @@ use grey_inputs::Error;
 use grey_request::StageRange;
 use serde_json::Value as Json;
 
-use super::call::CallOptions;
+use super::task_keys;
 use crate::keys::options::{self, Options};
 
 /// The default changes nothing.
@@ -23,7 +23,7 @@ impl Overrides {
     /// # Errors
     /// All problems of their values.
     pub(super) fn read(keys: &Options) -> Result<Overrides, Error> {
-        let options = CallOptions::read(&keys.clone().into())?.into_options();
+        let options = task_keys::read(&keys.clone().into())?;
         Ok(Overrides { options, ..Overrides::default() })
     }
 

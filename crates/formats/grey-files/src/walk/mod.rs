@@ -296,7 +296,9 @@ impl<E: From<FilesError>> Walker<'_, E> {
         target: Option<&Path>,
     ) -> Result<(), E> {
         let directory = target.unwrap_or(&candidate.local).to_owned();
-        let is_results = self.rules.is_some() && self.settings.results.as_ref() == Some(&directory);
+        let results = self.rules.as_ref().and(self.settings.results.as_ref());
+        let is_results = results == Some(&directory);
+        let has_results = results.is_some_and(|results| results.starts_with(&directory));
         let standing = match standing {
             Standing::Excluded(reason) => {
                 self.leave_out(candidate, true, reason);
@@ -321,6 +323,8 @@ impl<E: From<FilesError>> Walker<'_, E> {
             (Standing::Ignored(reason), _) => Some(reason),
             // Tools hide their directories with an ignore file inside, so a clone has none of them.
             (Standing::Shown, Standing::Ignored(reason)) if is_of_tool(&directory) => Some(reason),
+            // A fetch creates the directories above its results, and that must not change the project.
+            (Standing::Shown, _) if has_results => Some(Reason::Other(RESULTS)),
             _ => None,
         };
         match reason {

@@ -170,3 +170,14 @@ fn directory_of_results_is_left_out() {
     assert_eq!(walked(&walk, top.path(), Purpose::Project).0, "a");
     assert_eq!(walked(&walk, top.path(), Purpose::Input).0, "a out/ out/b");
 }
+
+#[test]
+fn directory_above_the_results_is_sent_only_for_its_other_files() {
+    let top = tempfile::tempdir().unwrap();
+    empty(top.path(), "a out/first/b");
+    let results = top.path().canonicalize().unwrap().join("out/first");
+    let walk = Walk { results: Some(results), ..Walk::default() };
+    assert_eq!(walked(&walk, top.path(), Purpose::Project).0, "a");
+    empty(top.path(), "out/c");
+    assert_eq!(walked(&walk, top.path(), Purpose::Project).0, "a out/ out/c");
+}

@@ -14,8 +14,6 @@ use grey_server::node::StoredWork;
 use grey_server::retention::Class;
 use grey_server::views::TaskFacts;
 
-use crate::tasks::has_expired;
-
 /// The most characters of the last line.
 const MAX_LINE_CHARS: usize = 120;
 /// The most bytes of small files that are searched, if a task has too many files to list.
@@ -40,7 +38,7 @@ pub(super) async fn with_outputs(
         run.problems.push("the files of its job are deleted".to_owned());
         return run;
     }
-    let has_large_files = !has_expired(stored, facts, Class::Results);
+    let has_large_files = !stored.retention.has_expired(&stored.records, facts.ended_at_ms, Class::Results);
     let mut reader = Reader { stored, files: &files, has_large_files, metrics: TaskMetrics::default() };
     reader.read(result).await;
     (run.metrics, run.problems) = reader.metrics.finish();
@@ -138,7 +136,9 @@ async fn last_line(stored: &StoredWork, facts: &TaskFacts, stdout: &Content) -> 
     let offset = stdout.size_bytes().saturating_sub(MAX_BYTES);
     let end = match stdout {
         Content::Inline(bytes) => bytes.get(offset as usize..)?.to_vec(),
-        Content::Blob(blob) if !has_expired(stored, facts, Class::Logs) => {
+        Content::Blob(blob)
+            if !stored.retention.has_expired(&stored.records, facts.ended_at_ms, Class::Logs) =>
+        {
             let (_, pieces) = stored.blobs.reader(&blob.digest, offset).await.ok()?;
             pieces.try_collect::<Vec<_>>().await.ok()?.concat()
         }

@@ -249,7 +249,7 @@ pub(super) async fn serve(
 }
 
 /// Whether the retention time of a class of the task's job is over.
-pub(crate) fn has_expired(stored: &StoredWork, facts: &views::TaskFacts, class: Class) -> bool {
+fn has_expired(stored: &StoredWork, facts: &views::TaskFacts, class: Class) -> bool {
     stored.retention.has_expired(&stored.records, facts.ended_at_ms, class)
 }
 

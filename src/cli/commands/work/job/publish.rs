@@ -151,9 +151,7 @@ pub(super) async fn publish(
     output.result(&report.document, || report.text.clone())?;
     if !report.holds {
         let error = Error::failed(format!("a reader could not verify {}, so it is not published", job.id));
-        return Err(error.hint(
-            "commit its files, or run it again with --cache; --allow NAME accepts the gap with that name",
-        ));
+        return Err(error.hint("remove the cause that the verdict names, or accept a gap with --allow NAME"));
     }
     publication.commit = report.commit().unwrap_or_default().to_owned();
     let needs = Needs { gaps: &report.gaps(), files: &report.files_beside_commit() };

@@ -43,6 +43,13 @@ pub(super) fn run(
     target: &Target,
     output: &Output,
 ) -> Result<u8, Error> {
+    if let [line] = &arguments.command[..]
+        && line.contains(' ')
+        && line.contains('{')
+    {
+        let error = Error::usage("the command is one word, so it would be the name of a program");
+        return Err(error.hint("leave out the quotes, or write `sh -c` before a line of shell"));
+    }
     let place = place_of_results(arguments, flags);
     let results = Destination::of(&place)?;
     let reading = arguments.reading.settings();
