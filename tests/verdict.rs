@@ -8,6 +8,7 @@ mod hashes;
 mod impostors;
 mod mutations;
 mod partial;
+mod publication;
 mod reproduced;
 mod rules;
 mod study;

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Publishes studies with the binary of a release, as docs/guides/publish.md says, for tests/compat/studies.rs.
+# Publishes studies with the binary of a release, as its manual says, for tests/compat/studies.rs.
 #
 #   tests/compat/studies.sh BINARY FOLDER
 #
