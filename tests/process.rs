@@ -20,6 +20,7 @@ mod faults;
 mod flows;
 mod follow;
 mod formats;
+mod gpu_use;
 mod habits;
 mod http;
 mod limits;

@@ -10,7 +10,7 @@ use grey_testkit::{Home, wait_until};
 use serde_json::json;
 
 /// One request as plain text; the response with its head.
-fn answered(address: &str, request: &str, headers: &str, body: &str) -> String {
+pub(super) fn answered(address: &str, request: &str, headers: &str, body: &str) -> String {
     let host = address.strip_prefix("http://").unwrap();
     let mut stream = TcpStream::connect(host).unwrap();
     stream.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
@@ -26,7 +26,7 @@ fn answered(address: &str, request: &str, headers: &str, body: &str) -> String {
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\nSec-Fetch-Site: same-origin\r\n";
 
 /// The address of the web page, and the header with a session's cookie.
-fn logged_in(home: &Home) -> (String, String) {
+pub(super) fn logged_in(home: &Home) -> (String, String) {
     let page = home.json(&["ui"]);
     let address = page["address"].as_str().unwrap();
     let token = page["link"].as_str().unwrap().split_once('#').unwrap().1;

@@ -148,6 +148,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("ExtendLease", &[Call("Work")]),
     ("CountWait", &[Server]),
     ("RecordSeries", &[Call("Work")]),
+    ("RecordGpuSeries", &[Call("Work")]),
     ("RecordUpload", &[Nothing]),
     ("SetEntering", &[Endpoint("post /v1/cluster/entering"), Endpoint("post /v1/tenants/{name}/entering")]),
     ("SetTenantAliases", &[Endpoint("post /v1/tenants/{name}/aliases")]),

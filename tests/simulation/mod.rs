@@ -335,7 +335,7 @@ impl Simulation {
                         let at = |worker: &&mut SimulatedWorker| worker.key.verifying_key().id() == node;
                         self.workers.iter_mut().find(at).unwrap().agent.receive(message, WALL_MS);
                     }
-                    ServerOutput::Samples(_) => {}
+                    ServerOutput::Samples(_) | ServerOutput::GpuSamples(_) => {}
                     ServerOutput::CheckReport(report) => self.server.report_checked(report.verify()),
                     ServerOutput::Refused(ticket, error) => {
                         self.answers.insert(ticket.0, Err(rejection(error)));

@@ -1,7 +1,8 @@
 //! Line charts of an amount over time. They are drawn on the server, and have their figures as text beside them.
 
-use grey_api::{ClusterLoad, JobProgress, LoadPoint, TaskResources, UsageSample};
+use grey_api::{ClusterLoad, GpuUsageSample, JobProgress, LoadPoint, TaskResources, TaskUsage, UsageSample};
 
+use crate::gpus::percent;
 use crate::text::{cores, duration, now_ms, number, size};
 
 const WIDTH: u64 = 1_000;
@@ -65,8 +66,15 @@ impl Chart {
     }
 }
 
+/// All charts of a task's latest attempt.
+pub(crate) fn of_task(usage: &TaskUsage, asked: &TaskResources, is_running: bool) -> Vec<Chart> {
+    let mut charts = of_attempt(&usage.samples, asked, is_running);
+    charts.extend(of_gpus(&usage.gpu_samples, is_running));
+    charts
+}
+
 /// The use of an attempt against its request.
-pub(crate) fn of_attempt(samples: &[UsageSample], asked: &TaskResources, is_running: bool) -> Vec<Chart> {
+fn of_attempt(samples: &[UsageSample], asked: &TaskResources, is_running: bool) -> Vec<Chart> {
     let chart = |title, value: fn(&UsageSample) -> u64, asked: u64, shown: fn(u64) -> String| {
         // The first sample covers the time since the start.
         let start = samples.first().map(|first| (0, value(first), asked));
@@ -88,6 +96,51 @@ pub(crate) fn of_attempt(samples: &[UsageSample], asked: &TaskResources, is_runn
         chart("CPU", |sample| sample.cpu_millicores, asked.cpu_millicores, cores),
         chart("Memory", |sample| sample.memory_bytes, asked.memory_bytes, size),
         chart("Disk", |sample| sample.disk_bytes, asked.disk_bytes, size),
+    ];
+    charts.into_iter().flatten().collect()
+}
+
+/// The use of GPUs by an attempt. A figure that was never measured has no chart.
+fn of_gpus(samples: &[GpuUsageSample], is_running: bool) -> Vec<Chart> {
+    let chart = |title, value: fn(&GpuUsageSample) -> Option<u64>, bound: u64, shown: fn(u64) -> String| {
+        let highest = samples.iter().filter_map(value).max()?;
+        let mut summary = format!("{} at most", shown(highest));
+        if is_running {
+            let now = value(samples.last()?).map_or_else(|| "unknown".to_owned(), shown);
+            summary = format!("{now} now, {summary}");
+        }
+        let top = highest.max(bound);
+        let last_ms = samples.last()?.age_ms;
+        let mut line = String::new();
+        let mut area = String::new();
+        let mut from = 0;
+        let mut is_joined = false;
+        // Each sample is a step over the time since the one before. An unknown one leaves a gap.
+        for sample in samples {
+            let to = scaled(sample.age_ms, last_ms, WIDTH);
+            if let Some(amount) = value(sample) {
+                let y = HEIGHT - scaled(amount, top, HEIGHT - TOP);
+                line.push_str(&format!("{}{from} {y}H{to}", if is_joined { 'L' } else { 'M' }));
+                area.push_str(&format!("M{from} {HEIGHT}V{y}H{to}V{HEIGHT}Z"));
+            }
+            is_joined = value(sample).is_some();
+            from = to;
+        }
+        let until = duration(last_ms);
+        Some(Chart {
+            title,
+            summary,
+            line,
+            area,
+            bound: String::new(),
+            top: shown(top),
+            from: "start".to_owned(),
+            until,
+        })
+    };
+    let charts = [
+        chart("GPU load", |sample| sample.load_percent, 100, percent),
+        chart("GPU memory", |sample| sample.memory_bytes, 0, size),
     ];
     charts.into_iter().flatten().collect()
 }
@@ -132,6 +185,16 @@ pub(crate) fn of_cluster(load: &ClusterLoad) -> Vec<Chart> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn chart_of_gpus_leaves_a_gap_for_an_unknown_figure() {
+        let sample = |age_ms, load_percent| GpuUsageSample { age_ms, load_percent, memory_bytes: None };
+        let samples =
+            [sample(1, Some(100)), sample(2, Some(50)), sample(3, None), sample(4, Some(0)), sample(5, None)];
+        let [load] = &of_gpus(&samples, true)[..] else { panic!("memory has a chart") };
+        assert_eq!(load.line, "M0 4H200L200 52H400M600 100H800");
+        assert_eq!(load.summary, "unknown now, 100% at most");
+    }
 
     #[test]
     fn chart_scales_to_the_higher_one_of_amount_and_bound() {

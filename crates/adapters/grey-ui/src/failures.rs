@@ -250,6 +250,7 @@ mod tests {
             duration_us: 0,
             cpu_time_us: 0,
             peak_memory_bytes: 0,
+            gpu: None,
             stdout: content.clone(),
             stderr: content,
             files: Vec::new(),

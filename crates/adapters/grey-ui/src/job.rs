@@ -18,6 +18,7 @@ use crate::bar::{Bar, progress};
 use crate::chart::{self, Chart};
 use crate::chrome::{Chrome, page};
 use crate::failures::{self, Failures};
+use crate::gpus::{self, GpuGroup};
 use crate::graph::Graph;
 use crate::jobs::{state_of, summary, title_of, without_spares};
 use crate::session::{Failure, Session, filled, id};
@@ -96,6 +97,7 @@ struct JobPage {
     waits: Option<String>,
     failures: Failures,
     contradictions: Vec<Contradiction>,
+    gpus: Vec<GpuGroup>,
     graph: Option<Graph>,
     /// The number of stages, if they are too many to draw.
     undrawn: Option<String>,
@@ -271,6 +273,7 @@ pub(crate) async fn show(
         waits,
         failures,
         contradictions: contradicted.contradictions,
+        gpus: gpus::of_job(&session, id_of_job).await,
         undrawn: Some(stages.stages.len())
             .filter(|stages| *stages > 1 && graph.is_none())
             .map(|stages| number(stages as u64)),

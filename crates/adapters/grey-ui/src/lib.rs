@@ -16,6 +16,7 @@ mod cluster;
 mod content;
 mod failures;
 mod frame;
+mod gpus;
 mod graph;
 mod job;
 mod jobs;

@@ -1,13 +1,14 @@
 //! Resources of a task: asked for and used.
 
-use grey_api::{TaskResources, TaskResult};
+use grey_api::{GpuUsage, TaskResources, TaskResult, shown_gpus};
 
 use crate::bar::Bar;
+use crate::gpus::percent;
 use crate::text::{cores, count, duration, number, size};
 
 /// A resource of a task.
 pub(crate) struct ResourceRow {
-    pub(crate) name: &'static str,
+    pub(crate) name: String,
     pub(crate) asked: String,
     pub(crate) used: String,
     /// The used part, if there is a limit.
@@ -20,11 +21,49 @@ fn row(name: &'static str, asked: u64, used: Option<u64>, shown: fn(u64) -> Stri
         .filter(|_| asked > 0)
         .map(|used| Bar::level(used, asked, format!("{name}: used {} of {}", shown(used), shown(asked))));
     let asked = if asked == 0 { "–".to_owned() } else { shown(asked) };
-    ResourceRow { name, asked, used: used.map(shown).unwrap_or_default(), bar }
+    ResourceRow { name: name.to_owned(), asked, used: used.map(shown).unwrap_or_default(), bar }
+}
+
+/// The load and the memory of each GPU. No rows if the task has none.
+fn gpu_rows(asked: &TaskResources, usage: Option<&GpuUsage>, has_result: bool) -> Vec<ResourceRow> {
+    let Some(usage) = usage else {
+        if !has_result || !asked.devices.contains_key("gpu") {
+            return Vec::new();
+        }
+        let used = "not measured".to_owned();
+        return vec![ResourceRow { name: "GPU".to_owned(), asked: "–".to_owned(), used, bar: None }];
+    };
+    let shared = if usage.is_shared { ", with other tasks" } else { "" };
+    let figure =
+        |name: String, asked: String, used: Option<u64>, all: Option<u64>, shown: fn(u64) -> String| {
+            let bar = used.zip(all).map(|(used, all)| {
+                Bar::level(used, all, format!("{name}: used {} of {}", shown(used), shown(all)))
+            });
+            let used = used.map_or_else(|| "unknown".to_owned(), |used| shown(used) + shared);
+            ResourceRow { name, asked, used, bar }
+        };
+    let mut rows = Vec::new();
+    for (number, gpu) in usage.gpus.iter().enumerate() {
+        let name = if usage.gpus.len() > 1 { format!("GPU {number}") } else { "GPU".to_owned() };
+        let part = shown_gpus(usage.requested_gpu_milli.min(1_000));
+        rows.push(figure(format!("{name} load"), part, gpu.load_percent, Some(100), percent));
+        rows.push(figure(
+            format!("{name} memory"),
+            "–".to_owned(),
+            gpu.peak_memory_bytes,
+            gpu.total_memory_bytes,
+            size,
+        ));
+    }
+    rows
 }
 
 /// The resources of a task, and the usage of its latest attempt.
-pub(crate) fn rows(asked: &TaskResources, result: Option<&TaskResult>) -> Vec<ResourceRow> {
+pub(crate) fn rows(
+    asked: &TaskResources,
+    result: Option<&TaskResult>,
+    gpu: Option<&GpuUsage>,
+) -> Vec<ResourceRow> {
     // CPU time divided by run time is the mean number of CPUs.
     let cpu = result.and_then(|result| (result.cpu_time_us * 1_000).checked_div(result.duration_us));
     let output = result.map(|result| {
@@ -36,12 +75,14 @@ pub(crate) fn rows(asked: &TaskResources, result: Option<&TaskResult>) -> Vec<Re
             .sum();
         result.stdout.size_bytes + result.stderr.size_bytes + files
     });
-    vec![
+    let mut rows = vec![
         row("CPU", asked.cpu_millicores, cpu, cores),
         row("Memory", asked.memory_bytes, result.map(|result| result.peak_memory_bytes), size),
         row("Time", asked.timeout_ms, result.map(|result| result.duration_us / 1_000), duration),
         row("Output", asked.output_limit_bytes, output, size),
-    ]
+    ];
+    rows.extend(gpu_rows(asked, gpu, result.is_some()));
+    rows
 }
 
 /// Further properties of a task, in words.

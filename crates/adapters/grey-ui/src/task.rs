@@ -125,7 +125,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
     let (job, (waits, cache), proof) =
         tokio::try_join!(session.call(calls::get_job(&task.job)), explained, checked)?;
     let timeline = Timeline::of(&session, &task, &job).await?;
-    let samples = session.call(calls::get_task_usage(id_of_task)).await?.samples;
+    let usage = session.call(calls::get_task_usage(id_of_task)).await?;
     let may_rerun = job.ended
         || (task.ended() && may_rerun_part(&job, &session.call(calls::list_job_stages(&task.job)).await?));
     // A task that ran no program has none, and neither has one whose content is deleted.
@@ -162,10 +162,8 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         directory: with_files.or(task.result.as_ref()).and_then(|result| result.directory.as_ref()).map(
             |all| format!("{} files, {}", crate::text::number(all.files), crate::text::size(all.size_bytes)),
         ),
-        charts: asked
-            .map(|asked| chart::of_attempt(&samples, asked, task.usage.is_some()))
-            .unwrap_or_default(),
-        resources: asked.map(|asked| resources::rows(asked, result)).unwrap_or_default(),
+        charts: asked.map(|asked| chart::of_task(&usage, asked, task.usage.is_some())).unwrap_or_default(),
+        resources: asked.map(|asked| resources::rows(asked, result, task.gpu.as_deref())).unwrap_or_default(),
         facts: item.into_iter().chain(asked.into_iter().flat_map(resources::facts)).collect(),
         shown: (task.attempt > 0 || !task.ended()).then(|| Shown::new(&task)),
         files,

@@ -65,7 +65,7 @@ impl TaskRow {
                 Some(result) if result.cached_from.is_some() => "cached".to_owned(),
                 result => result.map(|result| duration(result.duration_us / 1_000)).unwrap_or_default(),
             },
-            memory: result.map(|result| size(result.peak_memory_bytes)).unwrap_or_default(),
+            memory: crate::gpus::beside_memory(result, task.gpu.as_deref()),
             attempts: task.attempt,
         }
     }

@@ -4,7 +4,7 @@ use grey_api::{JobStatus, TaskResult, TaskStatus, calls};
 
 use crate::failures::outcome;
 use crate::session::{Failure, Session};
-use crate::text::{Moment, duration, now_ms, size};
+use crate::text::{Moment, duration, now_ms};
 
 /// The most attempts that a page shows, latest first.
 const MAX_ATTEMPTS: u32 = 20;
@@ -76,7 +76,7 @@ fn row(number: u32, result: Option<&TaskResult>, state: Option<&str>) -> Attempt
         message: result.message.clone(),
         started: Some(Moment::new(result.started_at_ms)),
         took: duration(result.duration_us / 1_000),
-        memory: size(result.peak_memory_bytes),
+        memory: crate::gpus::beside_memory(Some(result), result.gpu.as_deref()),
         worker: result.node.clone().unwrap_or_else(|| result.worker.chars().take(12).collect()),
         start: 0,
         length: 0,

@@ -49,8 +49,10 @@ pub fn summarise(result: &TaskResult, reporter: &dyn Reporter) {
         }
         return;
     }
+    let gpu =
+        result.gpu.as_ref().map(|gpu| format!(", GPU {}", gpu.brief(units::shown_size))).unwrap_or_default();
     say(&format!(
-        "{outcome} in {}, attempt {}, peak memory {}, sandbox {}",
+        "{outcome} in {}, attempt {}, peak memory {}{gpu}, sandbox {}",
         units::shown_time(result.duration_us),
         result.attempt,
         units::shown_size(result.peak_memory_bytes),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use contact::Age;
 use drain::Drain;
+use gpu_samples::SampledGpus;
 use grey_core::{
     Abilities, Ability, Assignment, AttemptId, AttemptResult, BlobReference, CertifiedTier,
     DirectoryReference, Finished, FromWorker, JobId, Note, NoteKind, Outcome, RegisterWorker, Report,
@@ -32,6 +33,7 @@ const MIN_INPUT_WAIT_MS: u32 = 500;
 mod adoption;
 mod contact;
 mod drain;
+mod gpu_samples;
 mod influences;
 mod interface;
 mod labels;
@@ -108,6 +110,7 @@ pub struct Agent {
     session: u64,
     due_number: u64,
     sampled: Sampled,
+    sampled_gpus: SampledGpus,
     lease: Option<Lease>,
     pub(crate) held: BTreeMap<AttemptId, Held>,
     pub(crate) contexts: Contexts,
@@ -156,6 +159,7 @@ impl Agent {
             session: 0,
             due_number: 0,
             sampled: Sampled::default(),
+            sampled_gpus: SampledGpus::default(),
             lease: options.lease.clone().map(Lease::new).transpose()?,
             held: BTreeMap::new(),
             contexts: Contexts::default(),
@@ -334,6 +338,7 @@ impl Agent {
             | WorkerMessage::OfferReturns
             | WorkerMessage::OfferNotes
             | WorkerMessage::OfferSamples => {}
+            WorkerMessage::OfferGpuSamples => self.sampled_gpus.is_offered = true,
             WorkerMessage::Tolerate(tolerances) => self.tolerate(&tolerances),
         }
     }
@@ -376,6 +381,7 @@ impl Agent {
             drain.is_heard = false;
         }
         self.sampled.begin_session();
+        self.sampled_gpus.is_offered = false;
         if let Some(lease) = &mut self.lease {
             lease.announced(self.now_us);
         }
@@ -754,6 +760,7 @@ impl Agent {
         // A statement that cannot be encoded would never be accepted; its attempts are lost when the lease ends.
         let signed = self.sign(sequence, runs).ok().flatten();
         self.send_series(worker, &finished);
+        self.send_gpu_series(worker, &finished);
         self.announced_slots = self.slots();
         self.in_flight.push_back(InFlight { sequence, sent_us: self.now_us, started: started.clone() });
         self.outputs.push_back(Output::Send(FromWorker::Report(Report {

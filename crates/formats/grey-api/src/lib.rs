@@ -118,6 +118,7 @@ pub use types::quota::{
 pub use types::retention::{
     ContentDeleted, PlannedRetention, RetentionStatus, RetentionTimes, StoredContent, UploadsDeleted,
 };
+pub use types::samples::gpus::{GpuUsage, GpuUsageSample, GroupGpus, HeldGpu, IdleGpus, JobGpus, shown_gpus};
 pub use types::samples::{
     ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
     UsedAmount,

@@ -61,6 +61,7 @@ fn job_routes(router: Routes) -> Routes {
         .route("/v1/jobs/{id}/contradictions", get(tasks::recheck::contradictions))
         .route(jobs::cache::DRY_RUN_PATH, post(jobs::cache::dry_run))
         .route("/v1/jobs/{id}/usage", get(jobs::usage::usage))
+        .route("/v1/jobs/{id}/gpus", get(jobs::usage::gpus))
         .route("/v1/jobs/{id}/progress", get(jobs::usage::progress))
         .route("/v1/jobs/{id}/timeline", get(jobs::timeline::show))
         .route("/v1/jobs/{id}/tally", post(jobs::tally::set))

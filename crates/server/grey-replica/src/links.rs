@@ -161,6 +161,7 @@ fn size_bytes(message: &WorkerMessage) -> u64 {
         | WorkerMessage::Unavailable { .. }
         | WorkerMessage::OfferTolerances
         | WorkerMessage::OfferSamples
+        | WorkerMessage::OfferGpuSamples
         | WorkerMessage::OfferReturns
         | WorkerMessage::OfferNotes
         | WorkerMessage::SignVersion2 => SMALL,
@@ -178,6 +179,7 @@ fn class(message: &WorkerMessage) -> Class {
         | WorkerMessage::Registered { .. }
         | WorkerMessage::OfferTolerances
         | WorkerMessage::OfferSamples
+        | WorkerMessage::OfferGpuSamples
         | WorkerMessage::OfferReturns
         | WorkerMessage::OfferNotes
         | WorkerMessage::Tolerate(_)

@@ -1,4 +1,5 @@
-//! The offers that a worker of 0.5.0 waits for before it uses parts of the protocol. Later workers ignore them.
+//! The offers that a worker waits for before it uses parts of the protocol. Workers after 0.5.0 ignore those that every
+//! server of 0.5.0 makes.
 
 use grey_core::{Abilities, Ability, WorkerMessage};
 
@@ -10,6 +11,7 @@ pub(crate) fn offers_for(abilities: &Abilities) -> Vec<WorkerMessage> {
         (Ability::Samples, WorkerMessage::OfferSamples),
         (Ability::Return, WorkerMessage::OfferReturns),
         (Ability::Notes, WorkerMessage::OfferNotes),
+        (Ability::GpuSamples, WorkerMessage::OfferGpuSamples),
     ];
     all.into_iter().filter(|(ability, _)| abilities.has(*ability)).map(|(_, offer)| offer).collect()
 }

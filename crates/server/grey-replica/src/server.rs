@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use grey_core::{
-    Answer, Applied, AttemptId, Command, Effect, FromWorker, Heartbeat, NodeVersion, RecordSeries,
-    RegisterWorker, Rejection, ReportAnswer, Requester, State, TenantId, ToWorker, WorkerId, WorkerMessage,
-    WorkerSeries, limits,
+    Answer, Applied, AttemptId, Command, Effect, FromWorker, Heartbeat, NodeVersion, RecordGpuSeries,
+    RecordSeries, RegisterWorker, Rejection, ReportAnswer, Requester, State, TenantId, ToWorker,
+    WorkerGpuSeries, WorkerId, WorkerMessage, WorkerSeries, limits,
 };
 use grey_health::{Advice, BreakerState, CallOutcome, CallRefused, Level};
 use grey_proof::{Digest, VerifyingKey};
@@ -37,6 +37,8 @@ pub enum ServerOutput {
     CheckReport(Box<UncheckedReport>),
     /// A worker has sampled its running attempts.
     Samples(WorkerSeries),
+    /// A worker has sampled the GPUs of its running attempts.
+    GpuSamples(WorkerGpuSeries),
     /// A proposal or a read was refused. Nothing was proposed, and admission control charged nothing.
     Refused(Ticket, ReplicaError),
 }
@@ -447,10 +449,16 @@ impl Server {
             FromWorker::Samples(body) if self.speaks_for(node, body.worker) && body.is_valid() => {
                 self.outputs.push_back(ServerOutput::Samples(body));
             }
+            FromWorker::GpuSeries(body) => {
+                self.propose_for(node, body.worker, Command::RecordGpuSeries(RecordGpuSeries(body)))
+            }
+            FromWorker::GpuSamples(body) if self.speaks_for(node, body.worker) && body.is_valid() => {
+                self.outputs.push_back(ServerOutput::GpuSamples(body));
+            }
             FromWorker::Park(body) if !self.replica.state().is_parked(body.attempt.task) => {
                 self.propose_for(node, body.worker, Command::ParkAttempt(body))
             }
-            FromWorker::Samples(_) | FromWorker::Park(_) => {}
+            FromWorker::Samples(_) | FromWorker::GpuSamples(_) | FromWorker::Park(_) => {}
             FromWorker::Heartbeat(heartbeat) => self.heartbeat(node, heartbeat),
         }
     }

@@ -3,12 +3,13 @@
 use grey_core::{
     AbandonVerification, Abilities, Answer, AttemptId, AttemptResult, Bootstrap, Cancel, ChangeTimeout,
     Command, ComparedResult, Constraints, Content, CountWait, Devices, Entry, Epoch, ExecutorKind,
-    ExtendLease, Finished, FlowSubmission, GroupSubmission, IdempotencyKey, Items, JobId, LoseWorker,
-    Outcome, ParkAttempt, Placement, Plan, QuarantineWorker, RecordSeries, RegisterWorker, Rejection, Report,
-    Resources, Retries, Revoked, Sample, SandboxLevel, Series, SetQuarantine, SignedRoot, Source, StageInput,
-    StageSubmission, StartVerification, State, StatementVersion, Submit, SuspectWorker, Target, TaskDefaults,
-    TaskId, TaskLimits, TaskMount, TaskMounts, TaskOptions, TaskRange, TaskSpec, TenantId, TenantRecord,
-    Usage, VerifyTask, WorkerId, WorkerSeries, apply, check_report, plan, steal,
+    ExtendLease, Finished, FlowSubmission, GpuReading, GpuSeries, GroupSubmission, IdempotencyKey, Items,
+    JobId, LoseWorker, Outcome, ParkAttempt, Placement, Plan, QuarantineWorker, RecordGpuSeries,
+    RecordSeries, RegisterWorker, Rejection, Report, Resources, Retries, Revoked, Sample, SandboxLevel,
+    Series, SetQuarantine, SignedRoot, Source, StageInput, StageSubmission, StartVerification, State,
+    StatementVersion, Submit, SuspectWorker, Target, TaskDefaults, TaskId, TaskLimits, TaskMount, TaskMounts,
+    TaskOptions, TaskRange, TaskSpec, TenantId, TenantRecord, Usage, VerifyTask, WorkerGpuSeries, WorkerId,
+    WorkerSeries, apply, check_report, plan, steal,
 };
 use grey_proof::{Digest, SigningKey};
 
@@ -581,6 +582,12 @@ fn presence(state: &State, bytes: &mut Bytes<'_>) -> Command {
             Command::CountWait(CountWait { worker, counted_index, waited_ms: bytes.near(9_000) })
         }
         7 if bytes.chance(2) => Command::ParkAttempt(ParkAttempt { worker, attempt: attempt(bytes) }),
+        7 if bytes.chance(2) => {
+            let mut series = GpuSeries::default();
+            series.add(bytes.near(9), &[GpuReading::default()]);
+            let attempts = vec![(attempt(bytes), series)];
+            Command::RecordGpuSeries(RecordGpuSeries(WorkerGpuSeries { worker, attempts }))
+        }
         7 => {
             let mut series = Series::default();
             series.push(Sample { age_ms: bytes.near(9), ..Sample::default() });

@@ -98,6 +98,9 @@ impl Packet {
             Packet::FromWorker(FromWorker::Samples(body) | FromWorker::Series(body)) => {
                 format!("{} series", body.attempts.len())
             }
+            Packet::FromWorker(FromWorker::GpuSamples(body) | FromWorker::GpuSeries(body)) => {
+                format!("{} series of GPUs", body.attempts.len())
+            }
             Packet::ToWorker(to) => {
                 let (life, session, number) = (to.incarnation, to.session, to.number);
                 format!("{life}/{session}/{number} {}", describe(&to.message))
@@ -142,6 +145,7 @@ fn describe(message: &WorkerMessage) -> String {
         WorkerMessage::SignVersion2 => "sign version 2".to_owned(),
         WorkerMessage::OfferTolerances => "tolerances are offered".to_owned(),
         WorkerMessage::OfferSamples => "samples are taken".to_owned(),
+        WorkerMessage::OfferGpuSamples => "samples of GPUs are taken".to_owned(),
         WorkerMessage::OfferReturns => "returns are taken".to_owned(),
         WorkerMessage::OfferNotes => "notes are taken".to_owned(),
         WorkerMessage::Tolerate(tolerances) => format!("tolerate {tolerances:?}"),

@@ -482,7 +482,7 @@ impl Server {
                         .push(Ordered::Check { report, took_us: self.cost.stated_us(self.check_bytes) });
                 }
                 // Simulated workers sample nothing.
-                ServerOutput::Samples(_) => {}
+                ServerOutput::Samples(_) | ServerOutput::GpuSamples(_) => {}
                 ServerOutput::Replica(output) => self.carry_out(output)?,
                 ServerOutput::ToWorker { node, message } => self.send_worker(node, message),
                 ServerOutput::Refused(ticket, error) => {

@@ -33,6 +33,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use self::storing::{Resumable, Storing};
 use super::devices::cdi;
 use super::devices::gpus::Gpus;
+use super::devices::meter::GpuMeter;
 use super::disk_pause::DiskPause;
 use super::inputs::{Inputs, MAX_BUCKET_WAIT};
 use super::local_server::LocalServer;
@@ -113,6 +114,7 @@ pub(crate) struct Worker {
     agent: Agent,
     outbox: Outbox,
     wiring: WorkerWiring,
+    gpu_meter: Option<GpuMeter>,
     /// Attempts whose inputs are being prepared, and the requests for them.
     preparing: BTreeMap<AttemptId, PendingControl>,
     /// Those of them that have their inputs. They wait here while the worker has no lease.
@@ -143,6 +145,7 @@ impl Worker {
         Ok(Worker {
             agent,
             outbox: Outbox::start(journal, wiring.itself.clone())?,
+            gpu_meter: GpuMeter::start(&wiring.inputs.gpus),
             wiring,
             preparing: BTreeMap::new(),
             fetched: Vec::new(),
@@ -178,6 +181,9 @@ impl Worker {
             self.end_drain();
             self.answer_waiters();
             self.check_pause();
+            if let Some(meter) = &mut self.gpu_meter {
+                meter.finish_round(&mut self.agent);
+            }
             self.act()?;
             let wake = self.agent.next_wake_us().map_or(MAX_SLEEP, Duration::from_micros);
             let mut next = match messages.recv_timeout(wake.min(MAX_SLEEP)) {
@@ -309,7 +315,12 @@ impl Worker {
             }
             WorkerMessage::Event(ExecutorEvent::Finished(executed)) => self.finished(*executed),
             WorkerMessage::Event(ExecutorEvent::Abilities(abilities)) => self.agent.set_abilities(abilities),
-            WorkerMessage::Event(ExecutorEvent::Sampled(samples)) => self.agent.sampled(&samples),
+            WorkerMessage::Event(ExecutorEvent::Sampled(samples)) => {
+                self.agent.sampled(&samples);
+                if let Some(meter) = &mut self.gpu_meter {
+                    meter.begin_round(&samples, &self.agent, &self.wiring.inputs.gpus);
+                }
+            }
             WorkerMessage::Labels(labels) => self.agent.has_labels(labels),
             WorkerMessage::Prepared(execution, Ok(received)) => self.fetched.push((*execution, received)),
             WorkerMessage::Prepared(execution, failure) => self.prepared(*execution, failure),
@@ -398,7 +409,13 @@ impl Worker {
         self.resumable.remove(&attempt);
         *self.ended.entry(result.outcome.class()).or_default() += 1;
         if let Some(traces) = &self.wiring.traces {
-            traces.attempt(attempt, self.agent.job(&attempt), &result, &usage);
+            traces.attempt(
+                attempt,
+                self.agent.job(&attempt),
+                &result,
+                &usage,
+                self.agent.gpu_series(&attempt),
+            );
         }
         self.agent.finished(attempt, result, usage);
     }

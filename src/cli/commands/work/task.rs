@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use grey_api::items::columns_of;
 use grey_api::{
-    Call, CancelResponse, Client, ExecutionKey, TaskExplanation, TaskResult, TaskStatus, TimeoutChanged,
-    TimeoutRequest, calls,
+    Call, CancelResponse, Client, ExecutionKey, GpuUsage, TaskExplanation, TaskResult, TaskStatus,
+    TimeoutChanged, TimeoutRequest, calls,
 };
 use grey_client::clock::wall_ms;
 use grey_client::connection::names::{Names, Purpose};
@@ -186,7 +186,7 @@ pub enum TaskCommand {
 pub fn tasks_header(wide: bool) -> Vec<&'static str> {
     let mut header = vec!["TASK", "JOB", "STATE", "ATTEMPT", "EXIT", "TIME", "COMMAND"];
     if wide {
-        header.extend(["NAME", "TENANT", "WORKER", "MEMORY", "BECAUSE"]);
+        header.extend(["NAME", "TENANT", "WORKER", "MEMORY", "GPU", "BECAUSE"]);
     }
     header
 }
@@ -218,6 +218,7 @@ pub fn tasks_rows(tasks: &[TaskStatus], wide: bool) -> Vec<Vec<String>> {
             let memory_bytes =
                 result.map(|result| result.peak_memory_bytes).or(task.usage.map(|usage| usage.memory_bytes));
             row.push(memory_bytes.map(units::shown_size).unwrap_or_default());
+            row.push(task.gpu.as_ref().map(|gpu| gpu.brief(units::shown_size)).unwrap_or_default());
             row.push(harmless(task.reason.as_deref().unwrap_or_default()));
         }
         row
@@ -232,10 +233,21 @@ fn machine(task: &TaskStatus) -> Option<&str> {
     task.node.as_deref().or(task.worker.as_deref()).or(ran_on)
 }
 
+/// The lines about an attempt's GPUs; empty if they were not measured.
+fn gpu_lines(usage: Option<&GpuUsage>) -> String {
+    let Some(usage) = usage else { return String::new() };
+    let mut text = format!("gpu       {}\n", usage.summary(units::shown_size));
+    if let Some(idle) = &usage.idle {
+        let finding = idle.finding(|time_ms| units::shown_time(time_ms.saturating_mul(1_000)));
+        text.push_str(&format!("idle      it {finding}: {}\n", idle.advice()));
+    }
+    text
+}
+
 /// An attempt's result as text.
 pub fn result_text(result: &TaskResult) -> String {
     let mut text = format!(
-        "task      {} (job {}), attempt {}\noutcome   {}, exit code {}\ntime      {}, CPU {}\nmemory    {} at most\nsandbox   {}\nworker    {}\nstdout    {}, sha256 {}\nstderr    {}\n",
+        "task      {} (job {}), attempt {}\noutcome   {}, exit code {}\ntime      {}, CPU {}\nmemory    {} at most\n{}sandbox   {}\nworker    {}\nstdout    {}, sha256 {}\nstderr    {}\n",
         result.task,
         result.job,
         result.attempt,
@@ -244,6 +256,7 @@ pub fn result_text(result: &TaskResult) -> String {
         units::shown_time(result.duration_us),
         units::shown_time(result.cpu_time_us),
         units::shown_size(result.peak_memory_bytes),
+        gpu_lines(result.gpu.as_deref()),
         result.sandbox,
         result
             .node
@@ -310,6 +323,7 @@ fn status_text(status: &TaskStatus) -> String {
             units::shown_size(usage.disk_bytes),
         ));
     }
+    text.push_str(&gpu_lines(status.gpu.as_deref()));
     if let Some(tolerance_ms) = status.tolerance_ms.filter(|_| status.disconnected.is_none()) {
         let tolerance = units::shown_time(tolerance_ms.saturating_mul(1_000));
         text.push_str(&format!("outages   it keeps running for up to {tolerance} without contact\n"));

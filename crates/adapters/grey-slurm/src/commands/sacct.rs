@@ -1,5 +1,6 @@
 //! `sacct`. A job has the step `batch`; those of `srun` are not recorded.
 
+use grey_api::HeldGpu;
 use grey_sbatch::Parsed;
 
 use crate::cluster::Connect;
@@ -51,10 +52,37 @@ impl Line<'_> {
         }
     }
 
+    /// The known figures of GPUs in Slurm's form. Those of a node's GPUs add up, and `of_nodes` combines the nodes.
+    fn gpu_usage(&self, of_nodes: fn(&[u64]) -> u64) -> String {
+        if !self.is_step {
+            return String::new();
+        }
+        let combined = |figure: fn(&HeldGpu) -> Option<u64>| {
+            let mut nodes = Vec::new();
+            for usage in &self.row.gpu_usage {
+                let figures: Option<Vec<u64>> = usage.gpus.iter().map(figure).collect();
+                nodes.push(total(&figures?));
+            }
+            if nodes.is_empty() { None } else { Some(of_nodes(&nodes)) }
+        };
+        let mut entries = Vec::new();
+        if let Some(bytes) = combined(|gpu| gpu.peak_memory_bytes) {
+            entries.push(format!("gres/gpumem={}", self.size(bytes, format!("{}M", bytes >> 20))));
+        }
+        if let Some(percent) = combined(|gpu| gpu.load_percent) {
+            entries.push(format!("gres/gpuutil={percent}"));
+        }
+        entries.join(",")
+    }
+
     fn requested_memory(&self) -> String {
         let size_mib = self.row.job.memory_mib * self.row.job.nodes;
         self.size(size_mib.saturating_mul(1 << 20), memory(size_mib))
     }
+}
+
+fn total(figures: &[u64]) -> u64 {
+    figures.iter().copied().fold(0, u64::saturating_add)
 }
 
 /// The names of a field, its width, and its value. A negative width aligns to the left.
@@ -114,6 +142,9 @@ static FIELDS: &[Field] = &[
         bytes @ 1.. if line.is_step => line.size(bytes, format!("{}K", bytes >> 10)),
         _ => String::new(),
     }),
+    ("TRESUsageInAve", 14, |line| line.gpu_usage(|nodes| total(nodes) / nodes.len() as u64)),
+    ("TRESUsageInMax", 14, |line| line.gpu_usage(|nodes| nodes.iter().copied().fold(0, u64::max))),
+    ("TRESUsageInTot", 14, |line| line.gpu_usage(total)),
     ("ReqMem", 10, |line| line.of_job(line.requested_memory())),
     ("AllocTRES ReqTRES", 10, |line| line.row.resources(&line.requested_memory())),
     ("WorkDir", 20, |line| line.of_job(line.row.planned("", |plan| Some(plan.workdir.clone())))),

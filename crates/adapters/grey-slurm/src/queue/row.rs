@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use grey_api::{RunningTask, StreamName, TaskStatus, calls};
+use grey_api::{GpuUsage, RunningTask, StreamName, TaskStatus, calls};
 use grey_sbatch::ranges_text;
 use grey_sbatch::values::host_list;
 
@@ -34,6 +34,8 @@ pub(crate) struct Row {
     pub(crate) elapsed_ms: u64,
     pub(crate) cpu_time_us: u64,
     pub(crate) peak_memory_bytes: u64,
+    /// The use of GPUs on each node that has measured it.
+    pub(crate) gpu_usage: Vec<GpuUsage>,
     pub(crate) hosts: Vec<String>,
     /// Grey's own explanation of the state.
     pub(crate) because: Option<String>,
@@ -57,6 +59,7 @@ impl Row {
             elapsed_ms: 0,
             cpu_time_us: 0,
             peak_memory_bytes: 0,
+            gpu_usage: Vec::new(),
             hosts: Vec::new(),
             because: None,
             cancelled_by: None,
@@ -88,6 +91,9 @@ impl Row {
             row.cpu_time_us += stopped.cpu_time_us;
             row.peak_memory_bytes = row.peak_memory_bytes.max(stopped.peak_memory_bytes);
             row.hosts.extend(stopped.node.clone());
+        }
+        if state.has_ended() {
+            row.gpu_usage = tasks.iter().filter_map(|task| task.gpu.as_deref().cloned()).collect();
         }
         let has_results = state.has_ended() && row.started_at_ms.is_none();
         for result in tasks.iter().filter_map(TaskStatus::last_result).filter(|_| has_results) {

@@ -207,6 +207,7 @@ mod tests {
                 dropped_checkpoint: None,
                 disconnected: None,
                 usage: None,
+                gpu: None,
             };
             let stderr = if state == "failed" { "line\t1\n<2>".to_owned() } else { String::new() };
             Case { task, stdout: String::new(), stderr }

@@ -4,6 +4,7 @@
 
 mod draining;
 mod fetching;
+mod gpu_samples;
 mod notes;
 mod starts;
 mod versions;

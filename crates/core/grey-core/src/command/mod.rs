@@ -103,6 +103,7 @@ declare_commands! {
         ExtendLease = 87, since 35 => extend_lease;
         CountWait = 88, since 35 => count_wait;
         RecordSeries = 89, since 35 => record_series;
+        RecordGpuSeries = 150, since GPU_USE_LEVEL => record_gpu_series;
         RecordUpload = 90, since 35 => record_upload;
         ParkAttempt = 91, since 35 => park_attempt;
         MeterStorage = 93, since 35 => meter_storage;

@@ -7,6 +7,7 @@ use grey_proof::{Digest, DigestBuilder};
 use serde::{Deserialize, Serialize};
 
 use super::attempt::{Finished, ListedManifests};
+use super::gpu_series::GpuSeries;
 use super::ids::{AttemptId, Epoch, JobId, TaskId, TaskRange, TenantId};
 use super::interruption::Interrupted;
 use super::series::Series;
@@ -264,6 +265,7 @@ pub enum HistoryRecord {
     Audit(Box<AuditLeaf>),
     Lost(TaskId, LostAttempt),
     Series(AttemptId, SeriesRecord),
+    GpuSeries(AttemptId, GpuSeriesRecord),
     /// Cache hits, with the first of their tasks.
     Hits(TaskId, Box<ReportRecord>),
     /// The keys that the entry with this index has.
@@ -286,6 +288,13 @@ pub struct CertificateRecord {
 pub struct SeriesRecord {
     pub job: JobId,
     pub series: Series,
+}
+
+/// The use of GPUs by an attempt that has ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GpuSeriesRecord {
+    pub job: JobId,
+    pub series: GpuSeries,
 }
 
 /// The last attempt of a task, if it was lost. Such an attempt usually has no report.

@@ -53,5 +53,8 @@ pub const LAB_LEVEL: u16 = 37;
 /// Introduces offered input, private paths, the order of times, absent files and the directories of outputs.
 pub const COMMAND_LEVEL: u16 = OPEN_LEVEL;
 
+/// Introduces the use of GPUs by ended attempts.
+pub const GPU_USE_LEVEL: u16 = OPEN_LEVEL;
+
 /// Introduces separated tasks, network rules below the isolation level `full`, and the people who own work.
 pub const SAFETY_LEVEL: u16 = OPEN_LEVEL;

@@ -385,6 +385,12 @@ pub const SERIES_SAMPLES: usize = 64;
 /// Series in one message of a worker.
 pub const SERIES_PER_MESSAGE: usize = 256;
 
+/// The longest time that one reading of a GPU stands for, in milliseconds.
+pub const GPU_READING_GAP_MS: u64 = 45_000;
+
+/// A GPU with a lower load than this, in percent, counts as idle.
+pub const IDLE_GPU_PERCENT: u64 = 5;
+
 /// The lease of a worker, and so the shortest tolerance of an attempt for lost contact, in milliseconds.
 pub const LEASE_MS: u64 = 3_000;
 

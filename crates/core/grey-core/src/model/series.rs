@@ -21,6 +21,13 @@ pub struct Sample {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Series(Vec<Sample>);
 
+/// The position of the first of those two neighbouring samples that cover the least time together.
+pub(super) fn closest_neighbours(ages_ms: impl Iterator<Item = u64> + Clone) -> usize {
+    let starts = core::iter::once(0).chain(ages_ms.clone());
+    let spans = starts.zip(ages_ms.skip(1)).map(|(start_ms, end_ms)| end_ms.saturating_sub(start_ms));
+    spans.enumerate().min_by_key(|(_, span_ms)| *span_ms).map_or(0, |(place, _)| place)
+}
+
 impl Series {
     pub fn samples(&self) -> &[Sample] {
         &self.0
@@ -38,11 +45,7 @@ impl Series {
             return;
         }
         if self.0.len() >= SERIES_SAMPLES {
-            let starts = core::iter::once(0).chain(self.0.iter().map(|sample| sample.age_ms));
-            let spans = starts
-                .zip(self.0.iter().skip(1))
-                .map(|(start_ms, second)| second.age_ms.saturating_sub(start_ms));
-            let closest = spans.enumerate().min_by_key(|(_, span_ms)| *span_ms).map_or(0, |(place, _)| place);
+            let closest = closest_neighbours(self.0.iter().map(|sample| sample.age_ms));
             let first = self.0.remove(closest);
             if let Some(second) = self.0.get_mut(closest) {
                 second.memory_bytes = second.memory_bytes.max(first.memory_bytes);

@@ -6,6 +6,7 @@
 use grey_proof::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::gpu_series::WorkerGpuSeries;
 use super::parking::ParkAttempt;
 use super::register::RegisterWorker;
 use super::report::Report;
@@ -43,6 +44,10 @@ pub enum FromWorker {
     Park(ParkAttempt),
     /// Only for attempts with the option `resume`. The worker repeats it until it gets [`WorkerMessage::Saved`].
     Save(SaveState),
+    /// The use of GPUs by running attempts so far. Only after [`WorkerMessage::OfferGpuSamples`].
+    GpuSamples(WorkerGpuSeries),
+    /// The same for attempts whose report follows.
+    GpuSeries(WorkerGpuSeries),
 }
 
 /// A message of the leader to a worker.
@@ -84,7 +89,7 @@ pub enum WorkerMessage {
         leader: u64,
     },
     /// Sign statements of version 2 until the session ends. Only for workers that announced
-    /// [`crate::Ability::SignVersion2`]. Workers of 0.5.0 wait for this and the other offers; later ones ignore them.
+    /// [`crate::Ability::SignVersion2`]. Workers of 0.5.0 wait for this and the next 4 offers; later ones ignore them.
     SignVersion2,
     /// The worker may ask for tolerances until the session ends. Only for workers that announced
     /// [`crate::Ability::Tolerance`].
@@ -107,6 +112,9 @@ pub enum WorkerMessage {
     OfferNotes,
     /// Stop a cancelled attempt as Ctrl-C does. Only for workers that announced [`crate::Ability::KeyboardInterrupt`].
     KeyboardInterrupt(AttemptId),
+    /// The worker may send the use of GPUs until the session ends. Only for workers that announced
+    /// [`crate::Ability::GpuSamples`], which wait for it.
+    OfferGpuSamples,
 }
 
 /// The cluster's answer to a report.

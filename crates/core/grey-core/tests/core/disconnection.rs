@@ -2,9 +2,9 @@
 
 use grey_core::{
     Ability, AttemptId, Cancel, Command, CountWait, DeclareOff, DisconnectSetting, Effect, Epoch,
-    ExtendLease, HistoryRecord, LoseWorker, NOTES_LEVEL, Note, NoteKind, Outcome, Phase, RecordSeries,
-    Sample, Series, SetDisconnect, State, Target, TaskId, TaskRange, TaskSpec, TenantId, Tolerance, WorkerId,
-    WorkerSeries, limits, plan,
+    ExtendLease, GpuReading, GpuSeries, HistoryRecord, LoseWorker, NOTES_LEVEL, Note, NoteKind, Outcome,
+    Phase, RecordGpuSeries, RecordSeries, Sample, Series, SetDisconnect, State, Target, TaskId, TaskRange,
+    TaskSpec, TenantId, Tolerance, WorkerGpuSeries, WorkerId, WorkerSeries, limits, plan,
 };
 use grey_proof::Digest;
 
@@ -310,6 +310,24 @@ fn series_is_stored_only_for_an_attempt_that_its_sender_holds() {
         let effects = applied(&mut state, Command::RecordSeries(body)).effects;
         let stored =
             effects.iter().filter(|effect| matches!(effect, Effect::History(HistoryRecord::Series(..))));
+        assert_eq!(stored.count(), expected);
+    }
+}
+
+#[test]
+fn gpu_series_is_stored_only_for_an_attempt_that_its_sender_holds() {
+    let mut state = running();
+    let mut series = GpuSeries::default();
+    series.add(100, &[GpuReading { load_percent: Some(1), memory_bytes: Some(7), total_memory_bytes: None }]);
+    assert_eq!(postcard::to_vec(&series).unwrap(), [1, 100, 100, 100, 1, 7, 1, 100, 100, 100, 1, 7, 0, 0]);
+    for (worker, epoch, expected) in [(1, 1, 1), (2, 1, 0), (1, 2, 0)] {
+        let attempts = vec![(AttemptId { epoch: Epoch(epoch), ..ATTEMPT }, series.clone())];
+        let body = RecordGpuSeries(WorkerGpuSeries { worker: WorkerId(worker), attempts });
+        let command = Command::RecordGpuSeries(body);
+        assert_eq!(command.feature_level(), 38);
+        let effects = applied(&mut state, command).effects;
+        let stored =
+            effects.iter().filter(|effect| matches!(effect, Effect::History(HistoryRecord::GpuSeries(..))));
         assert_eq!(stored.count(), expected);
     }
 }

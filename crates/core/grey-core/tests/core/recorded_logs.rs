@@ -41,6 +41,7 @@ fn encoded_record(record: &HistoryRecord) -> Vec<u8> {
         HistoryRecord::Flow(job, record) => encoded(&(job, record)),
         HistoryRecord::Audit(leaf) => encoded(&(leaf.number, leaf.position, &leaf.bytes)),
         HistoryRecord::Series(attempt, record) => encoded(&(attempt, record)),
+        HistoryRecord::GpuSeries(attempt, record) => encoded(&(attempt, record)),
         HistoryRecord::Hits(task, report) => encoded(&(task, report)),
         HistoryRecord::CacheKeys(index, keys) => encoded(&(index, keys)),
         HistoryRecord::Lost(task, attempt) => encoded(&(task, attempt)),

@@ -138,6 +138,8 @@ endpoints! {
         "List the stages of a job, and which of them wait for others";
     get_job_usage(id: &str) = get "/v1/jobs/{id}/usage", ReadWork, gives JobUsage,
         "Compare the resources that a job has requested with those that it has used";
+    get_job_gpus(id: &str) = get "/v1/jobs/{id}/gpus", ReadWork, gives JobGpus,
+        "Get the use of GPUs by a job, and find those that are held and idle";
     get_job_cache(id: &str) = get "/v1/jobs/{id}/cache", ReadWork, gives JobCache,
         "Find the results of a job that were not cached, and cache hits whose reads were never watched";
     get_job_warnings(id: &str) = get "/v1/jobs/{id}/warnings", ReadWork, gives JobWarnings,

@@ -64,6 +64,7 @@ use crate::types::quota::{QuotaCaps, QuotaLimits, QuotaParts, QuotaRequest, Subm
 use crate::types::retention::{
     ContentDeleted, PlannedRetention, RetentionStatus, RetentionTimes, StoredContent, UploadsDeleted,
 };
+use crate::types::samples::gpus::{GpuUsage, GpuUsageSample, GroupGpus, HeldGpu, IdleGpus, JobGpus};
 use crate::types::samples::{
     ClusterLoad, GroupUsage, JobProgress, JobUsage, LoadPoint, ProgressPoint, TaskUsage, UsageSample,
     UsedAmount,
@@ -217,6 +218,12 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     TaskUsage,
     UsageSample,
     UsedAmount,
+    GpuUsage,
+    GpuUsageSample,
+    GroupGpus,
+    HeldGpu,
+    IdleGpus,
+    JobGpus,
     QuotaRequest,
     ServiceHalfLife,
     SubmissionRate,

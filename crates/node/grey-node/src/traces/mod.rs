@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use axum::http::{HeaderMap, Method, StatusCode};
 use export::{Exporting, Queue};
 use grey_api::percent_decoded;
-use grey_core::{AttemptId, AttemptResult, JobId, Outcome, Usage};
+use grey_core::{AttemptId, AttemptResult, GpuSeries, JobId, Outcome, Usage};
 use grey_proof::Digest;
 use ids::Ids;
 use opentelemetry::trace::{
@@ -204,7 +204,14 @@ impl Traces {
     }
 
     /// Exports the span of an attempt that has ended, in the trace of its job.
-    pub fn attempt(&self, attempt: AttemptId, job: Option<JobId>, result: &AttemptResult, usage: &Usage) {
+    pub fn attempt(
+        &self,
+        attempt: AttemptId,
+        job: Option<JobId>,
+        result: &AttemptResult,
+        usage: &Usage,
+        gpus: Option<&GpuSeries>,
+    ) {
         let begun = at(usage.started_at_ms);
         let mut attributes = vec![
             KeyValue::new("grey.task", attempt.task.to_string()),
@@ -215,6 +222,12 @@ impl Traces {
             KeyValue::new("grey.cpu_time_us", whole(usage.cpu_time_us)),
             KeyValue::new("grey.peak_memory_bytes", whole(usage.peak_memory_bytes)),
         ];
+        if let Some(percent) = gpus.and_then(GpuSeries::load_percent) {
+            attributes.push(KeyValue::new("grey.gpu_load_percent", whole(percent)));
+        }
+        if let Some(bytes) = gpus.and_then(GpuSeries::peak_memory_bytes) {
+            attributes.push(KeyValue::new("grey.peak_gpu_memory_bytes", whole(bytes)));
+        }
         attributes.extend(job.map(|job| KeyValue::new("grey.job", job.to_string())));
         let parent = job
             .map_or_else(Context::new, |job| Context::new().with_remote_span_context(self.job_context(job)));

@@ -8,7 +8,7 @@ use grey_api::{ErrorCode, Problem};
 use grey_core::JobId;
 use grey_node::clock::wall_ms;
 use grey_node::spawn::spawn_blocking;
-use grey_server::accounting::request_use::job_usage;
+use grey_server::accounting::request_use::{job_gpus, job_usage, running_gpus};
 use grey_server::auth::Principal;
 use grey_server::node::Node;
 use grey_server::views;
@@ -23,13 +23,24 @@ pub(crate) async fn usage(
 ) -> Result<Response, Refusal> {
     let job: JobId = value("id", &id)?;
     let (info, groups) = views::groups(&node.stored, job).await?;
-    let (place, records) =
-        (node.admission.reports.take(principal.scope()).await?, node.stored.records.clone());
+    let running = running_gpus(&node.stored, info.tasks, &groups).await?;
+    let place = node.admission.reports.take(principal.scope()).await?;
+    let records = node.stored.records.clone();
     let usage = spawn_blocking(move || {
         let _place = place;
-        job_usage(&records, job, info.tasks, &groups)
+        job_usage(&records, job, info.tasks, &groups, running)
     });
     json(&usage.await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))??)
+}
+
+/// `GET /v1/jobs/{id}/gpus`. It reads no reports, so pages can ask for it at each update.
+pub(crate) async fn gpus(State(node): State<Arc<Node>>, Path(id): Path<String>) -> Result<Response, Refusal> {
+    let job: JobId = value("id", &id)?;
+    let (info, groups) = views::groups(&node.stored, job).await?;
+    let running = running_gpus(&node.stored, info.tasks, &groups).await?;
+    let records = node.stored.records.clone();
+    let gpus = spawn_blocking(move || job_gpus(&records, info.tasks, &groups, running));
+    json(&gpus.await.map_err(|error| Problem::new(ErrorCode::Internal, error.to_string()))??)
 }
 
 /// `GET /v1/jobs/{id}/progress`.

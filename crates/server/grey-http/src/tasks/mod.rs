@@ -152,7 +152,7 @@ pub(crate) async fn result(
     let (facts, attempt) = views::attempt_with_files(&stored, id, epoch(&query)?).await?;
     note_shown(&stored, principal.scope(), id, &attempt);
     let damaged = || Problem::new(ErrorCode::Internal, "the report does not contain the attempt");
-    json(&views::task_result(&stored.live, id, facts.job, &attempt).ok_or_else(damaged)?)
+    json(&views::result_with_gpus(&stored, &facts, &attempt)?.ok_or_else(damaged)?)
 }
 
 /// `GET /v1/tasks/{id}/outputs/{number}`.

@@ -40,7 +40,14 @@ pub(crate) async fn series(
     let attempt = AttemptId { task, epoch: Epoch(number) };
     let stored = stored_work.records.series(attempt).map_err(|error| unreadable(&error))?;
     let series = stored.or_else(|| stored_work.samples.series(attempt)).unwrap_or_default();
-    json(&TaskUsage { task: task.to_string(), attempt: number, samples: shown(&series).collect() })
+    let stored = stored_work.records.gpu_series(attempt).map_err(|error| unreadable(&error))?;
+    let of_gpus = stored.or_else(|| stored_work.samples.gpus.series(attempt)).unwrap_or_default();
+    json(&TaskUsage {
+        task: task.to_string(),
+        attempt: number,
+        samples: shown(&series).collect(),
+        gpu_samples: of_gpus.samples.iter().map(views::gpus::shown_sample).collect(),
+    })
 }
 
 /// `GET /v1/tasks/busiest`.

@@ -2,6 +2,7 @@
 
 mod attempts;
 pub mod fairness;
+mod gpu_use;
 mod jobs;
 pub mod request_use;
 mod timeline;

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use grey_api::{GroupUsage, JobUsage, Problem, UsedAmount};
-use grey_core::{AttemptId, AttemptPointer, JobId, Outcome, Resources, TaskRange, TaskSpec};
+use grey_api::{GroupGpus, GroupUsage, JobGpus, JobUsage, Problem, UsedAmount};
+use grey_core::{AttemptId, AttemptPointer, GPU, GpuSeries, JobId, Outcome, Resources, TaskRange, TaskSpec};
 
 use super::damaged;
+use super::gpu_use::group_gpus;
 use crate::history::records::Records;
+use crate::node::StoredWork;
+use crate::samples::GpuAttempt;
 
 const MAX_GROUPS: usize = 50;
 /// Of a job with more reports, this many are read, evenly spread.
@@ -21,15 +24,17 @@ const MIB: u64 = 1 << 20;
 struct Used {
     name: String,
     requested: Resources,
+    requested_gpu_milli: u64,
     tasks: u64,
     out_of_memory: u64,
     cpu_millicores: Vec<u64>,
     memory_bytes: Vec<u64>,
     duration_ms: Vec<u64>,
     disk_bytes: Vec<u64>,
+    gpu_attempts: Vec<GpuAttempt>,
 }
 
-fn amount(values: &mut [u64]) -> Option<UsedAmount> {
+pub(super) fn amount(values: &mut [u64]) -> Option<UsedAmount> {
     values.sort_unstable();
     Some(UsedAmount { highest: *values.last()?, median: *values.get((values.len() - 1) / 2)? })
 }
@@ -51,9 +56,17 @@ fn advised_memory(highest_bytes: u64, was_killed: bool) -> u64 {
 }
 
 impl Used {
+    fn gpus(&self) -> Option<GroupGpus> {
+        if self.requested_gpu_milli == 0 {
+            return None;
+        }
+        Some(group_gpus(&self.name, self.requested_gpu_milli, &self.gpu_attempts))
+    }
+
     fn shown(mut self) -> GroupUsage {
         let memory = amount(&mut self.memory_bytes);
         GroupUsage {
+            gpu: self.gpus(),
             attempts: self.duration_ms.len() as u64,
             cpu_millicores: amount(&mut self.cpu_millicores).unwrap_or_default(),
             advised_cpu_millicores: advised_cpu(&self.cpu_millicores),
@@ -76,9 +89,16 @@ fn rows(groups: &[(TaskRange, TaskSpec)], by_name: bool) -> (Vec<Used>, Vec<usiz
     let (mut rows, mut known) = (Vec::<Used>::new(), BTreeMap::new());
     let places = groups.iter().map(|(tasks, spec)| {
         let (name, requested) = (if by_name { spec.name.as_str() } else { "" }, spec.resources);
-        let key = (name, requested.cpu_millicores, requested.memory_bytes, requested.disk_bytes);
+        let requested_gpu_milli = spec.device_milli(GPU);
+        let key = (
+            name,
+            requested.cpu_millicores,
+            requested.memory_bytes,
+            requested.disk_bytes,
+            requested_gpu_milli,
+        );
         let place = *known.entry(key).or_insert_with(|| {
-            rows.push(Used { name: name.to_owned(), requested, ..Used::default() });
+            rows.push(Used { name: name.to_owned(), requested, requested_gpu_milli, ..Used::default() });
             rows.len() - 1
         });
         rows.get_mut(place).into_iter().for_each(|row| row.tasks += u64::from(tasks.count));
@@ -88,21 +108,89 @@ fn rows(groups: &[(TaskRange, TaskSpec)], by_name: bool) -> (Vec<Used>, Vec<usiz
     (rows, places)
 }
 
-/// Reads the ended attempts of a job with these tasks and groups.
+/// The rows by name, or by request alone if the names are too many.
+fn fitting_rows(groups: &[(TaskRange, TaskSpec)]) -> (Vec<Used>, Vec<usize>) {
+    let by_name = rows(groups, true);
+    if by_name.0.len() <= MAX_GROUPS { by_name } else { rows(groups, false) }
+}
+
+/// The use of GPUs by the running attempts of a job with these tasks and groups.
+pub async fn running_gpus(
+    stored: &StoredWork,
+    tasks: TaskRange,
+    groups: &[(TaskRange, TaskSpec)],
+) -> Result<BTreeMap<AttemptId, GpuSeries>, Problem> {
+    if groups.iter().all(|(_, spec)| spec.device_milli(GPU) == 0) {
+        return Ok(BTreeMap::new());
+    }
+    let samples = stored.samples.clone();
+    let find = stored
+        .live
+        .control
+        .read_local(move |replica| samples.gpus.attempts(replica.state(), tasks, MAX_SERIES));
+    let attempts = find.await?.into_iter();
+    Ok(attempts.filter_map(|attempt| Some((attempt, stored.samples.gpus.series(attempt)?))).collect())
+}
+
+/// Adds the attempts with measured GPUs to their rows. Returns whether some may be left out.
+fn add_gpu_attempts(
+    records: &Records,
+    tasks: TaskRange,
+    groups: &[(TaskRange, TaskSpec)],
+    (rows, places): (&mut [Used], &[usize]),
+    mut running: BTreeMap<AttemptId, GpuSeries>,
+) -> Result<bool, Problem> {
+    let ended = records.gpu_series_of(tasks, MAX_SERIES).map_err(damaged)?;
+    let is_partial = ended.len() >= MAX_SERIES || running.len() >= MAX_SERIES;
+    // A series is stored just before its attempt ends.
+    for (attempt, _) in &ended {
+        running.remove(attempt);
+    }
+    for (attempts, is_running) in [(ended, false), (Vec::from_iter(running), true)] {
+        for (AttemptId { task, .. }, series) in attempts {
+            let group = groups.partition_point(|(tasks, _)| tasks.end() <= task);
+            if let Some((_, spec)) = groups.get(group)
+                && let Some(row) = places.get(group).and_then(|place| rows.get_mut(*place))
+            {
+                row.gpu_attempts.push(GpuAttempt::new(task, spec, is_running, series));
+            }
+        }
+    }
+    Ok(is_partial)
+}
+
+/// The part of [`job_usage`] that is about GPUs.
+pub fn job_gpus(
+    records: &Records,
+    tasks: TaskRange,
+    groups: &[(TaskRange, TaskSpec)],
+    running: BTreeMap<AttemptId, GpuSeries>,
+) -> Result<JobGpus, Problem> {
+    let (mut rows, places) = fitting_rows(groups);
+    let lacks_groups = rows.len() > MAX_GROUPS;
+    rows.truncate(MAX_GROUPS);
+    let lacks_attempts = add_gpu_attempts(records, tasks, groups, (&mut rows, &places), running)?;
+    Ok(JobGpus {
+        groups: rows.iter().filter_map(Used::gpus).collect(),
+        is_partial: lacks_groups || lacks_attempts,
+    })
+}
+
+/// Reads the ended attempts of a job with these tasks and groups. `running` comes from [`running_gpus`].
 pub fn job_usage(
     records: &Records,
     job: JobId,
     tasks: TaskRange,
     groups: &[(TaskRange, TaskSpec)],
+    running: BTreeMap<AttemptId, GpuSeries>,
 ) -> Result<JobUsage, Problem> {
-    let (mut rows, places) = Some(rows(groups, true))
-        .filter(|(rows, _)| rows.len() <= MAX_GROUPS)
-        .unwrap_or_else(|| rows(groups, false));
+    let (mut rows, places) = fitting_rows(groups);
     let mut positions = records.report_positions(tasks).map_err(damaged)?;
     // Cache hits have used nothing.
     positions.retain(|position| *position < AttemptPointer::FIRST_OF_HITS);
-    let is_partial = positions.len() > MAX_REPORTS || rows.len() > MAX_GROUPS;
+    let mut is_partial = positions.len() > MAX_REPORTS || rows.len() > MAX_GROUPS;
     rows.truncate(MAX_GROUPS);
+    is_partial |= add_gpu_attempts(records, tasks, groups, (&mut rows, &places), running)?;
     let mut series_left = MAX_SERIES;
     for position in positions.iter().step_by(positions.len().div_ceil(MAX_REPORTS).max(1)) {
         let Some(report) = records.report(*position).map_err(damaged)? else { continue };

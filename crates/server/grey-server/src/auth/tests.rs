@@ -110,6 +110,7 @@ const ROLE_TABLE: &[(&str, &[&str])] = &[
             "get /v1/tasks/{id}/usage",
             "get /v1/tasks/busiest",
             "get /v1/jobs/{id}/usage",
+            "get /v1/jobs/{id}/gpus",
             "get /v1/jobs/{id}/progress",
             "get /v1/jobs/{id}/timeline",
             "get /v1/tasks/{id}/verification",

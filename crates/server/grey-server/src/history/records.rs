@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use grey_api::Problem;
 use grey_core::{
-    AttemptId, AttemptPointer, CacheKeys, Counts, Epoch, FlowRecord, HistoryRecord, JobId, JobInfo,
-    JobRecord, ListedOptions, LostAttempt, Outcome, ReportRecord, Retained, Series, SeriesRecord,
-    StatementVersion, TaskId, TaskRange, VerdictLeaf,
+    AttemptId, AttemptPointer, CacheKeys, Counts, Epoch, FlowRecord, GpuSeries, GpuSeriesRecord,
+    HistoryRecord, JobId, JobInfo, JobRecord, ListedOptions, LostAttempt, Outcome, ReportRecord, Retained,
+    Series, SeriesRecord, StatementVersion, TaskId, TaskRange, VerdictLeaf,
 };
 use grey_disk::StoreError;
 use grey_proof::MAX_VERDICTS;
@@ -48,6 +48,8 @@ const CACHE_KEYS: RecordKind = RecordKind(11);
 const VERDICTS: RecordKind = RecordKind(12);
 /// Certificates that have left the state.
 const CERTIFICATES: RecordKind = RecordKind(13);
+/// The use of GPUs by an attempt, by task and epoch.
+const GPU_SERIES: RecordKind = RecordKind(14);
 /// Attempts are stored in blocks of 64 tasks. A record lies within one block.
 const BLOCK_BITS: u32 = 6;
 const BLOCK_TASKS: u64 = 1 << BLOCK_BITS;
@@ -185,6 +187,7 @@ pub(crate) fn encoded(record: &HistoryRecord, out: &mut Vec<(RecordKey, Vec<u8>)
             out.push((RecordKey { kind: LOST_ATTEMPT, key: task.0, subkey: 0 }, encode(lost)));
         }
         HistoryRecord::Series(attempt, record) => out.push((series_key(*attempt), encode(record))),
+        HistoryRecord::GpuSeries(attempt, record) => out.push((gpu_series_key(*attempt), encode(record))),
         HistoryRecord::Verdict(leaf) => {
             let record = leaf.record();
             // Contradictions get the highest subkeys, so that no number of further verdicts pushes them out of a proof.
@@ -206,6 +209,10 @@ pub(crate) fn is_evidence(key: RecordKey) -> bool {
 
 fn series_key(attempt: AttemptId) -> RecordKey {
     RecordKey { kind: SERIES, key: attempt.task.0, subkey: attempt.epoch.0 }
+}
+
+fn gpu_series_key(attempt: AttemptId) -> RecordKey {
+    RecordKey { kind: GPU_SERIES, ..series_key(attempt) }
 }
 
 /// The index of a report's refused results.
@@ -262,6 +269,7 @@ pub(crate) fn decoded(key: RecordKey, bytes: &[u8]) -> Result<Record, StoreError
         FLOW => Record::Flow(JobId(key.key), Box::new(decode(bytes)?)),
         LOST_ATTEMPT => Record::OfAttempt(decode::<LostAttempt>(bytes)?.job),
         SERIES => Record::OfAttempt(decode::<SeriesRecord>(bytes)?.job),
+        GPU_SERIES => Record::OfAttempt(decode::<GpuSeriesRecord>(bytes)?.job),
         VERDICTS => {
             let leaf: VerdictLeaf = decode(bytes)?;
             Record::Verdict { job: leaf.job, computed_by: JobId(leaf.record().job) }
@@ -435,6 +443,28 @@ impl Records {
     pub fn series(&self, attempt: AttemptId) -> Result<Option<Series>, StoreError> {
         let bytes = self.reader.get(series_key(attempt))?;
         bytes.map(|bytes| Ok(decode::<SeriesRecord>(&bytes)?.series)).transpose()
+    }
+
+    /// The use of GPUs by an ended attempt, if its worker has sent it.
+    pub fn gpu_series(&self, attempt: AttemptId) -> Result<Option<GpuSeries>, StoreError> {
+        let bytes = self.reader.get(gpu_series_key(attempt))?;
+        bytes.map(|bytes| Ok(decode::<GpuSeriesRecord>(&bytes)?.series)).transpose()
+    }
+
+    /// The same for the first `limit` such attempts of these tasks.
+    pub(crate) fn gpu_series_of(
+        &self,
+        tasks: TaskRange,
+        limit: usize,
+    ) -> Result<Vec<(AttemptId, GpuSeries)>, StoreError> {
+        let [from, to] =
+            [tasks.first, tasks.end()].map(|task| gpu_series_key(AttemptId { task, epoch: Epoch(0) }));
+        let mut found = Vec::new();
+        for (key, bytes) in self.reader.scan(from, to, limit, false)? {
+            let attempt = AttemptId { task: TaskId(key.key), epoch: Epoch(key.subkey) };
+            found.push((attempt, decode::<GpuSeriesRecord>(&bytes)?.series));
+        }
+        Ok(found)
     }
 
     /// How many of these tasks have failed by the loss of their last attempt, up to `BLOCK_RECORDS`.

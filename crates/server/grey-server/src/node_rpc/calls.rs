@@ -158,6 +158,8 @@ messages! {
     Revoked:   Attempts, Follows;
     Report:    Uploads,  Follows;
     Save:      Uploads,  Follows;
+    GpuSamples: Attempts, Overtakes;
+    GpuSeries:  Attempts, Follows;
 }
 
 #[cfg(test)]

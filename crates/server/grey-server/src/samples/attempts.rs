@@ -7,6 +7,7 @@ use grey_api::UsageSample;
 use grey_core::{AttemptId, Series, State, TaskId, TenantId, WorkerSeries};
 use parking_lot::{Mutex, MutexGuard};
 
+use super::gpus::RunningGpus;
 use crate::auth::Scope;
 
 /// Attempts with their whole series. Further ones have only their latest samples.
@@ -25,11 +26,15 @@ struct Kept {
 }
 
 /// The series of the attempts that run.
-pub struct RunningSeries(Mutex<Kept>);
+pub struct RunningSeries {
+    kept: Mutex<Kept>,
+    pub gpus: RunningGpus,
+}
 
 impl Default for RunningSeries {
     fn default() -> RunningSeries {
-        RunningSeries(Mutex::new(Kept { attempts: BTreeMap::new(), swept: Instant::now() }))
+        let kept = Kept { attempts: BTreeMap::new(), swept: Instant::now() };
+        RunningSeries { kept: Mutex::new(kept), gpus: RunningGpus::default() }
     }
 }
 
@@ -47,7 +52,7 @@ pub fn shown(series: &Series) -> impl Iterator<Item = UsageSample> + '_ {
 impl RunningSeries {
     fn kept(&self) -> MutexGuard<'_, Kept> {
         // No code panics between two changes that belong together.
-        self.0.lock()
+        self.kept.lock()
     }
 
     /// Adds the samples of attempts that their sender holds.

@@ -2,8 +2,11 @@
 //! the load of the cluster.
 
 mod attempts;
+mod gpus;
+pub(crate) mod idle_gpus;
 mod over_time;
 
 pub(crate) use attempts::RunningSeries;
 pub use attempts::shown;
+pub(crate) use idle_gpus::GpuAttempt;
 pub(crate) use over_time::{OverTime, load_of, watched_jobs};

@@ -343,6 +343,10 @@ impl Control {
                     self.wiring.samples.add(self.server.state(), sampled);
                     continue;
                 }
+                ServerOutput::GpuSamples(sampled) => {
+                    self.wiring.samples.gpus.set(self.server.state(), sampled);
+                    continue;
+                }
                 ServerOutput::CheckReport(report) => {
                     self.wiring.checkers.verify(report)?;
                     continue;

@@ -114,6 +114,6 @@ pub(super) fn abilities(
         .with(shim_client.outlives().then_some(Ability::Tolerance))
         .with(shim_client.outlives().then_some(Ability::Return))
         .with(matches!(separator, Ok(None)).then_some(Ability::TrustsSubmitters))
-        .with([Ability::Samples, Ability::Notes])
+        .with([Ability::Samples, Ability::GpuSamples, Ability::Notes])
         .with([Ability::Architecture(Architecture::named(std::env::consts::ARCH))])
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use grey_node::error::NodeError;
 use serde_json::Value;
 
+use super::readings::{Query, Sensor};
 use super::selection::Gpu;
 use super::vendor_tools::list;
 
@@ -18,6 +19,7 @@ struct Listed {
     memory_mib: Option<u64>,
     /// Such as `0000:c4:00.0`.
     pci_address: String,
+    sensor: Option<Sensor>,
 }
 
 /// A GPU in the topology.
@@ -25,6 +27,8 @@ struct Node {
     pci_address: String,
     uuid: String,
     render_node: PathBuf,
+    /// Whether it is one of several partitions of a GPU. The tools' figures then include the other ones.
+    is_partition: bool,
 }
 
 /// The GPUs of the first tool that lists any.
@@ -46,7 +50,19 @@ pub(super) fn find() -> Result<Vec<Gpu>, NodeError> {
 fn topology(directory: &Path) -> Vec<Node> {
     let paths =
         (0..u16::MAX).map(|number| directory.join(number.to_string())).take_while(|path| path.exists());
-    paths.filter_map(|path| node(&std::fs::read_to_string(path.join("properties")).ok()?)).collect()
+    let mut nodes: Vec<Node> =
+        paths.filter_map(|path| node(&std::fs::read_to_string(path.join("properties")).ok()?)).collect();
+    let devices: Vec<String> = nodes.iter().map(|node| pci_device(&node.pci_address).to_owned()).collect();
+    for node in &mut nodes {
+        node.is_partition =
+            devices.iter().filter(|other| *other == pci_device(&node.pci_address)).count() > 1;
+    }
+    nodes
+}
+
+/// A PCI address without its last digit, in which the partitions of a GPU differ.
+fn pci_device(pci_address: &str) -> &str {
+    pci_address.split_once('.').map_or(pci_address, |(device, _)| device)
 }
 
 /// `None` for a CPU.
@@ -63,6 +79,7 @@ fn node(properties: &str) -> Option<Node> {
             .map(|id| format!("GPU-{id:016x}"))
             .unwrap_or_default(),
         render_node: format!("/dev/dri/renderD{}", number("drm_render_minor")?).into(),
+        is_partition: false,
     })
 }
 
@@ -71,23 +88,30 @@ fn in_order(listed: &[Listed], nodes: Vec<Node>) -> Vec<Gpu> {
     let gpu = |(number, one): (usize, &Listed)| Gpu {
         model: one.model.clone(),
         memory_mib: one.memory_mib,
+        sensor: one.sensor.clone(),
         ..Gpu::numbered(number)
     };
     let of_node = |(number, node): (usize, Node)| {
         let at = |start: &str| listed.iter().find(|one| one.pci_address.starts_with(start));
-        // The partitions of a GPU differ in the last digit, which not every tool shows.
-        let one = at(&node.pci_address).or_else(|| at(node.pci_address.split_once('.')?.0))?;
-        Some(Gpu { uuid: node.uuid, render_node: Some(node.render_node), ..gpu((number, one)) })
+        // Not every tool shows the last digit.
+        let one = at(&node.pci_address).or_else(|| at(pci_device(&node.pci_address)))?;
+        let sensor = if node.is_partition { None } else { one.sensor.clone() };
+        Some(Gpu { uuid: node.uuid, render_node: Some(node.render_node), sensor, ..gpu((number, one)) })
     };
     let gpus: Vec<Gpu> = nodes.into_iter().enumerate().filter_map(of_node).collect();
     if gpus.is_empty() { listed.iter().enumerate().map(gpu).collect() } else { gpus }
 }
 
 /// The document of an AMD tool, which may follow warnings.
-fn document(text: &str) -> Option<Value> {
+pub(super) fn document(text: &str) -> Option<Value> {
     let start =
         text.lines().take_while(|line| !line.starts_with(['{', '['])).map(|line| line.len() + 1).sum();
     serde_json::Deserializer::from_str(text.get(start..)?).into_iter().next()?.ok()
+}
+
+/// The list in a document of `amd-smi`. ROCm 7 wraps it.
+pub(super) fn gpus_of_amd_smi(document: &Value) -> Option<&Vec<Value>> {
+    document.get("gpu_data").unwrap_or(document).as_array()
 }
 
 fn known(value: Option<&Value>) -> Option<&str> {
@@ -105,10 +129,10 @@ fn of_amd_smi(text: &str) -> Option<Vec<Listed>> {
             model: names.iter().find_map(|name| known(gpu.pointer(name))).unwrap_or("AMD").to_owned(),
             memory_mib: size.and_then(|size| size.get("value")?.as_u64()).or_else(in_words),
             pci_address: known(gpu.pointer("/bus/bdf")).unwrap_or_default().to_lowercase(),
+            sensor: gpu.get("gpu").map(|number| Sensor { query: Query::AmdSmi, name: number.to_string() }),
         }
     };
-    // ROCm 7 wraps the list.
-    Some(document.get("gpu_data").unwrap_or(&document).as_array()?.iter().map(listed).collect())
+    Some(gpus_of_amd_smi(&document)?.iter().map(listed).collect())
 }
 
 fn of_rocm_smi(text: &str) -> Option<Vec<Listed>> {
@@ -122,6 +146,7 @@ fn of_rocm_smi(text: &str) -> Option<Vec<Listed>> {
             model: model.unwrap_or("AMD").to_owned(),
             memory_mib: bytes.map(|bytes| bytes >> 20),
             pci_address: known(gpu.get("PCI Bus")).unwrap_or_default().to_lowercase(),
+            sensor: Some(Sensor { query: Query::RocmSmi, name: number.to_string() }),
         })
     };
     Some((0..grey_core::limits::DEVICES).filter_map(listed).collect())
@@ -168,6 +193,22 @@ mod tests {
                 ]
             );
         }
+    }
+
+    #[test]
+    fn gpu_is_measured_under_the_number_of_the_tool_unless_it_is_a_partition() {
+        let directory = tempfile::tempdir().unwrap();
+        for (number, location) in [768, 512, 513].into_iter().enumerate() {
+            let path = directory.path().join(number.to_string());
+            std::fs::create_dir(&path).unwrap();
+            let properties = format!("simd_count 4\nlocation_id {location}\ndrm_render_minor 128\n");
+            std::fs::write(path.join("properties"), properties).unwrap();
+        }
+        let text =
+            r#"[{"gpu": 0, "bus": {"bdf": "0000:02:00.0"}}, {"gpu": 1, "bus": {"bdf": "0000:03:00.0"}}]"#;
+        let gpus = in_order(&of_amd_smi(text).unwrap(), topology(directory.path()));
+        let names = Vec::from_iter(gpus.into_iter().map(|gpu| gpu.sensor.map(|sensor| sensor.name)));
+        assert_eq!(names, [Some("1".to_owned()), None, None]);
     }
 
     #[test]

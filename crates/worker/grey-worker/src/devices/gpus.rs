@@ -128,6 +128,10 @@ impl Gpus {
         self.list.get(number as usize)
     }
 
+    pub(super) fn has_sensors(&self) -> bool {
+        self.list.iter().any(|gpu| gpu.sensor.is_some())
+    }
+
     fn nodes_for(&self, spec: &TaskSpec) -> Option<&GpuNodes> {
         self.nodes.as_ref().filter(|_| spec.options.limits.is_some() && spec.options.full_isolation.is_none())
     }

@@ -4,11 +4,12 @@ use std::path::Path;
 
 use grey_node::error::NodeError;
 
+use super::readings::{Query, Sensor, slice_name};
 use super::selection::{Gpu, is_uuid};
 use super::vendor_tools::list;
 
-const TOOL: &str = "nvidia-smi";
-const CSV: &str = "--format=csv,noheader,nounits";
+pub(super) const TOOL: &str = "nvidia-smi";
+pub(super) const CSV: &str = "--format=csv,noheader,nounits";
 /// Parts of the names of GPUs that use the machine's memory. Another GPU without a figure may just be faulty.
 const INTEGRATED: [&str; 3] = ["GB10", "(nvgpu)", "Thor"];
 
@@ -43,6 +44,7 @@ fn of_query(text: &str, machine_mib: Option<u64>) -> Option<Vec<Gpu>> {
             uuid: uuid.to_owned(),
             model: model.trim().to_owned(),
             memory_mib: memory.trim().parse().ok().or(shared_mib),
+            sensor: Some(Sensor { query: Query::Nvidia, name: uuid.to_owned() }),
             ..Gpu::numbered(number)
         })
     };
@@ -96,6 +98,7 @@ fn divide(whole: Vec<Gpu>, divided: &[String], slices: &[Slice]) -> Vec<Gpu> {
             parent: Some(gpu.uuid.clone()),
             entry: slice.uuid.clone(),
             index: format!("{}:{}", gpu.number, slice.number),
+            sensor: Some(Sensor { query: Query::NvidiaSlices, name: slice_name(&gpu.uuid, slice.number) }),
             ..Gpu::numbered(gpu.number)
         }));
         if own.is_empty() && divided.contains(&gpu.uuid) {

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use super::readings::Sensor;
+
 /// A GPU of this machine, or a MIG slice of one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Gpu {
@@ -19,6 +21,8 @@ pub struct Gpu {
     pub(super) index: String,
     /// The device file of an AMD GPU.
     pub(super) render_node: Option<PathBuf>,
+    /// `None` unless a tool is known to report exactly this GPU.
+    pub(super) sensor: Option<Sensor>,
 }
 
 impl Gpu {

@@ -137,8 +137,10 @@ fn jobs(jobs: &[JobView], has_room: bool, is_limited: bool) -> Vec<String> {
 
 /// The busiest tasks, each with its use and its request.
 fn tasks(tasks: &[TaskView]) -> Vec<String> {
+    const GPU_COLUMN: usize = 4;
+    let has_gpus = tasks.iter().any(|task| task.gpu.is_some());
     let row = |task: &TaskView| {
-        vec![
+        let mut cells = vec![
             task.id.clone(),
             task.job.clone(),
             format!(
@@ -151,13 +153,21 @@ fn tasks(tasks: &[TaskView]) -> Vec<String> {
             shown_time(task.usage.age_ms.saturating_mul(1_000)),
             name(&task.node, true),
             name(&task.name, true),
-        ]
+        ];
+        if has_gpus {
+            cells.insert(GPU_COLUMN, task.gpu.as_ref().map(|gpu| gpu.brief(shown_size)).unwrap_or_default());
+        }
+        cells
     };
     let rows: Vec<Vec<String>> = tasks.iter().map(row).collect();
     if rows.is_empty() {
         return Vec::new();
     }
-    lines(&table(&["TASK", "JOB", "CPU/ASKED", "MEMORY/ASKED", "DISK", "TIME", "NODE", "NAME"], &rows))
+    let mut header = vec!["TASK", "JOB", "CPU/ASKED", "MEMORY/ASKED", "DISK", "TIME", "NODE", "NAME"];
+    if has_gpus {
+        header.insert(GPU_COLUMN, "GPU");
+    }
+    lines(&table(&header, &rows))
 }
 
 /// A name, cut if the width is limited.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use grey_api::{
-    Client, ClientError, ClusterStatus, EqualWorkers, HealthStatus, JobStatus, NodeStatus, TaskStatus,
-    TenantStatus, UsageSample, WorkerStatus, calls,
+    Client, ClientError, ClusterStatus, EqualWorkers, GpuUsage, HealthStatus, JobStatus, NodeStatus,
+    TaskStatus, TenantStatus, UsageSample, WorkerStatus, calls,
 };
 use grey_client::outcome::is_stopping;
 use grey_client::waiting::job::waiting_reason;
@@ -108,6 +108,8 @@ pub struct TaskView {
     pub requested_memory_bytes: u64,
     #[serde(flatten)]
     pub usage: UsageSample,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu: Option<Box<GpuUsage>>,
 }
 
 impl TaskView {
@@ -121,6 +123,7 @@ impl TaskView {
             requested_cpu_millicores: asked.cpu_millicores,
             requested_memory_bytes: asked.memory_bytes,
             usage,
+            gpu: task.gpu,
         })
     }
 }

@@ -131,6 +131,8 @@ abilities! {
     KeyboardInterrupt = 0xf50c,
     /// It takes separated tasks without separating them, because its operator trusts all submitters.
     TrustsSubmitters = 0xf50d,
+    /// It samples the GPUs that its attempts hold.
+    GpuSamples = 0xf50e,
     /// Its statements name the owner that its certificate names.
     SignOwner = 0xf701,
     ;

@@ -4,13 +4,14 @@ use grey_core::{
     Abilities, Ability, AfterJob, AllowUnprovedResults, Answer, AttemptId, Cancel, CardPart, ChangeTimeout,
     Command, Content, CountWait, CreateJoinToken, CreateWorkerToken, DeclareOff, DeleteContent, Devices,
     DirectoryReference, DisconnectSetting, EnrolFounder, Entry, ExecEvent, ExpireWorker, ExtendLease,
-    Finished, GPU_MEMORY_LABEL, GPU_MODEL_LABEL, InputDirectory, JobId, JobWebhook, JoinTokenRow, LoseWorker,
-    MeterStorage, NodeRole, Outcome, OutputFile, ParkAttempt, Placeholders, PreemptionSetting, QuotaResource,
-    RecordExec, RecordSeries, RecordUpload, RemoveWorkersOfToken, Requester, Requeue, Sample, SandboxLevel,
-    SaveState, SealedVariables, Series, SetDisconnect, SetEntering, SetPreemption, SetPrices, SetQuotaCaps,
-    SetResourceQuota, SetSpare, State, StatementVersion, StoredBytes, TIME_LEFT_LABEL, Target, TaskId,
-    TaskOptions, TaskRange, TaskSpec, TaskTree, TenantId, TimeoutWarning, TokenRole, WorkerId, WorkerSeries,
-    WorkerTerms, WorkerTokenRow, apply, plan, preempt,
+    Finished, GPU_MEMORY_LABEL, GPU_MODEL_LABEL, GpuReading, GpuSeries, InputDirectory, JobId, JobWebhook,
+    JoinTokenRow, LoseWorker, MeterStorage, NodeRole, Outcome, OutputFile, ParkAttempt, Placeholders,
+    PreemptionSetting, QuotaResource, RecordExec, RecordGpuSeries, RecordSeries, RecordUpload,
+    RemoveWorkersOfToken, Requester, Requeue, Sample, SandboxLevel, SaveState, SealedVariables, Series,
+    SetDisconnect, SetEntering, SetPreemption, SetPrices, SetQuotaCaps, SetResourceQuota, SetSpare, State,
+    StatementVersion, StoredBytes, TIME_LEFT_LABEL, Target, TaskId, TaskOptions, TaskRange, TaskSpec,
+    TaskTree, TenantId, TimeoutWarning, TokenRole, WorkerGpuSeries, WorkerId, WorkerSeries, WorkerTerms,
+    WorkerTokenRow, apply, plan, preempt,
 };
 use grey_proof::provenance::ManifestDigests;
 use grey_proof::{Digest, PriceList};
@@ -587,6 +588,10 @@ impl Tour {
             worker,
             attempts: vec![(running, series)],
         })));
+        let mut of_gpus = GpuSeries::default();
+        of_gpus.add(1_000, &[GpuReading { load_percent: Some(50), ..GpuReading::default() }]);
+        let attempts = vec![(running, of_gpus)];
+        self.accept(Command::RecordGpuSeries(RecordGpuSeries(WorkerGpuSeries { worker, attempts })));
         let attempts = vec![(running, 80_000), (parked, 80_000)];
         self.accept(Command::ExtendLease(ExtendLease { worker, incarnation: 1, session: 1, attempts }));
         self.accept(Command::LoseWorker(LoseWorker { worker, incarnation: 1, session: 1 }));

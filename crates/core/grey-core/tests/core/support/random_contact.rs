@@ -1,9 +1,9 @@
 //! Random tolerances, waits for disconnected attempts, parked attempts, series, caps and prices.
 
 use grey_core::{
-    Command, CountWait, DeclareOff, DisconnectSetting, ExtendLease, MeterStorage, ParkAttempt, RecordSeries,
-    Sample, Series, SetDisconnect, SetEntering, SetPrices, SetQuotaCaps, SetTenantOwners, SetTenantUser,
-    State, TenantId, WorkerSeries,
+    Command, CountWait, DeclareOff, DisconnectSetting, ExtendLease, GpuReading, GpuSeries, MeterStorage,
+    ParkAttempt, RecordGpuSeries, RecordSeries, Sample, Series, SetDisconnect, SetEntering, SetPrices,
+    SetQuotaCaps, SetTenantOwners, SetTenantUser, State, TenantId, WorkerGpuSeries, WorkerSeries,
 };
 use grey_proof::PriceList;
 
@@ -78,6 +78,12 @@ pub fn command(state: &State, kind: u8, number: u8, ms: u64) -> Command {
             .map(|attempt| Command::ParkAttempt(ParkAttempt { worker, attempt }))
             .next()
             .unwrap_or(Command::Tick),
+        2 if ms.is_multiple_of(3) && state.feature_level() >= grey_core::GPU_USE_LEVEL => {
+            let mut series = GpuSeries::default();
+            series.add(ms, &[GpuReading::default()]);
+            let attempts = attempts.map(|attempt| (attempt, series.clone())).collect();
+            Command::RecordGpuSeries(RecordGpuSeries(WorkerGpuSeries { worker, attempts }))
+        }
         2 => {
             let mut series = Series::default();
             series.push(Sample { age_ms: ms, ..Sample::default() });

@@ -27,6 +27,7 @@ use self::verification::{TaskVerification, VerdictCounts};
 use super::directories::DirectoryRequest;
 use super::disconnect::DisconnectedAttempt;
 use super::samples::UsageSample;
+use super::samples::gpus::GpuUsage;
 use super::surroundings::{MountRequest, TreeRequest};
 use super::tenant_trust::MappedUser;
 use super::webhooks::WebhookStatus;
@@ -778,6 +779,9 @@ pub struct TaskStatus {
     /// The latest sample of its running attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<UsageSample>,
+    /// The use of GPUs by the attempt that `attempt` names; absent if they were not measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu: Option<Box<GpuUsage>>,
 }
 
 impl TaskStatus {

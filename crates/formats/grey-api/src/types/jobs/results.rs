@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::types::samples::gpus::GpuUsage;
+
 use super::notes::ResultNote;
 use crate::types::directories::OutputDirectory;
 use crate::types::words::{AttemptOutcome, SandboxName};
@@ -104,6 +106,9 @@ pub struct TaskResult {
     pub cpu_time_us: u64,
     /// Highest resident memory in bytes.
     pub peak_memory_bytes: u64,
+    /// The use of GPUs, which is not signed; absent if they were not measured, and for a cache hit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu: Option<Box<GpuUsage>>,
     /// Standard output.
     pub stdout: ContentStatus,
     /// Standard error.

@@ -175,8 +175,10 @@ pub fn status_and_attempt(
 ) -> Result<(TaskStatus, Option<Attempt>), Problem> {
     let attempts = attempts(stored, facts)?;
     let latest = attempts.last().map(|found| reports.attempt(&stored.records, *found)).transpose()?;
-    let result =
-        latest.as_ref().and_then(|attempt| task_result(&stored.live, facts.task, facts.job, attempt));
+    let result = match &latest {
+        Some(attempt) => result_with_gpus(stored, facts, attempt)?,
+        None => None,
+    };
     let live = facts.live.as_ref();
     let (state, reason, attempt) = match live {
         Some(live) => (live.state, live.reason.clone().or_else(|| disk_reason(stored)), live.attempt),
@@ -201,6 +203,13 @@ pub fn status_and_attempt(
     let usage = is_heard
         .then(|| stored.samples.latest(AttemptId { task: facts.task, epoch: Epoch(attempt) }))
         .flatten();
+    let gpu = match &result {
+        Some(result) if result.attempt == attempt => result.gpu.clone(),
+        _ if is_heard => super::gpus::usage(stored, facts, attempt, true)?,
+        // A cancelled attempt has no result, but its worker has sent the series.
+        _ if state == "cancelled" => super::gpus::usage(stored, facts, attempt, false)?,
+        _ => None,
+    };
     let kept = if state == "cancelled" { kept_attempt(stored, facts, reports)? } else { None };
     let status = TaskStatus {
         id: facts.task.to_string(),
@@ -229,6 +238,7 @@ pub fn status_and_attempt(
         dropped_checkpoint: None,
         disconnected: facts.disconnected,
         usage,
+        gpu,
     };
     Ok((status, latest))
 }
@@ -274,6 +284,19 @@ fn content_status(content: &Content) -> ContentStatus {
     ContentStatus { size_bytes: content.size_bytes(), digest: content.digest().to_string() }
 }
 
+/// Like [`task_result`], with the attempt's use of GPUs, which is no part of its report.
+pub fn result_with_gpus(
+    stored: &StoredWork,
+    facts: &TaskFacts,
+    attempt: &Attempt,
+) -> Result<Option<TaskResult>, Problem> {
+    let Some(mut result) = task_result(&stored.live, facts.task, facts.job, attempt) else { return Ok(None) };
+    if result.cached_from.is_none() {
+        result.gpu = super::gpus::usage(stored, facts, result.attempt, false)?;
+    }
+    Ok(Some(result))
+}
+
 /// The result of an attempt as the API shows it.
 pub fn task_result(live: &LiveState, task: TaskId, job: JobId, attempt: &Attempt) -> Option<TaskResult> {
     let (run, offset) = attempt.run()?;
@@ -312,6 +335,7 @@ pub fn task_result(live: &LiveState, task: TaskId, job: JobId, attempt: &Attempt
         duration_us: usage.duration_us,
         cpu_time_us: usage.cpu_time_us,
         peak_memory_bytes: usage.peak_memory_bytes,
+        gpu: None,
         stdout: content_status(&result.stdout),
         stderr: content_status(&result.stderr),
         files: files.collect(),

@@ -1,7 +1,11 @@
 //! The use of resources by tasks and jobs, and figures over time.
 
+pub(crate) mod gpus;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use self::gpus::{GpuUsageSample, GroupGpus};
 
 /// The use of resources at one moment of an attempt. Workers do not sign it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -28,6 +32,9 @@ pub struct TaskUsage {
     pub attempt: u32,
     /// At most 64 samples over its whole run, oldest first. An attempt of less than about 2 s has none.
     pub samples: Vec<UsageSample>,
+    /// The same for its GPUs; absent if it has none, or if its worker does not measure them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gpu_samples: Vec<GpuUsageSample>,
 }
 
 /// The median and the maximum of some amounts.
@@ -71,6 +78,9 @@ pub struct GroupUsage {
     /// The memory to request next time; absent without attempts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub advised_memory_bytes: Option<u64>,
+    /// The use of GPUs, also by running attempts; absent if the tasks request none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu: Option<GroupGpus>,
 }
 
 /// The part of its request that a job has used.
