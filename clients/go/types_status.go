@@ -223,6 +223,8 @@ type TaskStatus struct {
 	DroppedCheckpoint string `json:"dropped_checkpoint"`
 	// The command with its item in place of the placeholders, if it has any. Lists of tasks do not have it.
 	FilledCommand []string `json:"filled_command"`
+	// The use of GPUs by the attempt that `attempt` names; absent if they were not measured.
+	GPU *GPUUsage `json:"gpu"`
 	// Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
 	Index *uint32 `json:"index"`
 	// Its item in its array, as in `GREY_ITEM`.
@@ -574,6 +576,24 @@ type DisconnectedAttempt struct {
 	GivenUpAtMS uint64 `json:"given_up_at_ms"`
 }
 
+// GPUUsage is the use of its GPUs by an attempt. Workers do not sign it.
+type GPUUsage struct {
+	// The GPUs that the task has reserved, in thousandths.
+	RequestedGPUMilli uint64 `json:"requested_gpu_milli"`
+	// Each of its GPUs, in the order of `CUDA_VISIBLE_DEVICES`.
+	Gpus []HeldGPU `json:"gpus"`
+	// Whether the figures include other tasks of the tenant, which had fractions of the same GPU.
+	IsShared bool `json:"is_shared"`
+	// Present if GPUs are held and idle.
+	Idle *IdleGPUs `json:"idle"`
+	// The latest sample, while the attempt runs.
+	Latest *GPUUsageSample `json:"latest"`
+	// The mean load of its GPUs since the start, 0–100; absent if it is unknown.
+	LoadPercent *uint64 `json:"load_percent"`
+	// The most memory in use on one of its GPUs; absent if it is unknown.
+	PeakMemoryBytes *uint64 `json:"peak_memory_bytes"`
+}
+
 // TaskResult is the result of an attempt.
 type TaskResult struct {
 	// The task.
@@ -614,6 +634,8 @@ type TaskResult struct {
 	// Whether somebody started a program in the attempt or connected to one of its ports. This includes other members
 	// of its gang, and earlier attempts whose checkpoint it resumes. Absent if unknown, and for `noop`.
 	Entered *bool `json:"entered"`
+	// The use of GPUs, which is not signed; absent if they were not measured, and for a cache hit.
+	GPU *GPUUsage `json:"gpu"`
 	// Whether the list of `GET /v1/tasks/{id}/changes` has entries. Absent if the result has no such list.
 	HasChanges *bool `json:"has_changes"`
 	// A description of the outcome for users.
@@ -775,6 +797,42 @@ type StoppedAttempt struct {
 	PeakMemoryBytes uint64 `json:"peak_memory_bytes"`
 	// The name of its worker.
 	Node string `json:"node"`
+}
+
+// HeldGPU is the use of one GPU by an attempt.
+type HeldGPU struct {
+	// Its mean load, 0–100; absent if it is unknown.
+	LoadPercent *uint64 `json:"load_percent"`
+	// The most memory in use; absent if it is unknown.
+	PeakMemoryBytes *uint64 `json:"peak_memory_bytes"`
+	// The memory that it has; absent if it is unknown.
+	TotalMemoryBytes *uint64 `json:"total_memory_bytes"`
+}
+
+// IdleGPUs describes gPUs that an attempt holds or held without using them.
+type IdleGPUs struct {
+	// The task.
+	Task string `json:"task"`
+	// Whether the attempt still runs.
+	IsRunning bool `json:"is_running"`
+	// The number of idle GPUs.
+	Gpus uint64 `json:"gpus"`
+	// The number of GPUs that the attempt holds, or of which it holds a fraction.
+	HeldGpus uint64 `json:"held_gpus"`
+	// The time for which all of them have been idle, in milliseconds.
+	IdleMS uint64 `json:"idle_ms"`
+	// The GPUs that would have been enough, in thousandths; absent if that is not less than the request.
+	AdvisedGPUMilli *uint64 `json:"advised_gpu_milli"`
+}
+
+// GPUUsageSample is the use of an attempt's GPUs at one moment.
+type GPUUsageSample struct {
+	// The time since the start of the attempt, in milliseconds.
+	AgeMS uint64 `json:"age_ms"`
+	// The mean load of its GPUs since the sample before, 0–100; absent if it is unknown.
+	LoadPercent *uint64 `json:"load_percent"`
+	// The most memory in use on one of its GPUs since the sample before; absent if it is unknown.
+	MemoryBytes *uint64 `json:"memory_bytes"`
 }
 
 // File is an output file.

@@ -49,6 +49,7 @@ if TYPE_CHECKING:
         IssuingKeyStatus,
         JobCache,
         JobCreated,
+        JobGpus,
         JobProgress,
         JobStages,
         JobStatus,
@@ -705,6 +706,10 @@ class AsyncClient:
     ) -> ContradictionList:
         """List the contradicted results that a job has, took from the cache, or builds on."""
         return await self._run(self.client.list_contradictions, job, from_=from_, last=last, limit=limit)
+
+    async def get_job_gpus(self, job: str) -> JobGpus:
+        """Get the use of GPUs by a job, and find those that are held and idle."""
+        return await self._run(self.client.get_job_gpus, job)
 
     async def get_job_progress(self, job: str) -> JobProgress:
         """Get the progress of a job over time, its rate and its remaining time."""

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
         IssuingKeyStatus,
         JobCache,
         JobCreated,
+        JobGpus,
         JobProgress,
         JobStages,
         JobTally,
@@ -434,6 +435,10 @@ class Operations:
                 query={"from": from_, "last": last, "limit": limit},
             ),
         )
+
+    def get_job_gpus(self, job: str) -> JobGpus:
+        """Get the use of GPUs by a job, and find those that are held and idle."""
+        return cast("JobGpus", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/gpus"))
 
     def get_job_progress(self, job: str) -> JobProgress:
         """Get the progress of a job over time, its rate and its remaining time."""

@@ -890,6 +890,64 @@ class FileStatus(_FileStatus, total=False):
     path_hex: str | None
 
 
+class _GpuUsage(TypedDict):
+    # Each of its GPUs, in the order of `CUDA_VISIBLE_DEVICES`.
+    gpus: list[HeldGpu]
+    # Whether the figures include other tasks of the tenant, which had fractions of the same GPU.
+    is_shared: bool
+    # The GPUs that the task has reserved, in thousandths.
+    requested_gpu_milli: int
+
+
+class GpuUsage(_GpuUsage, total=False):
+    """The use of its GPUs by an attempt. Workers do not sign it."""
+
+    idle: IdleGpus | None
+    latest: GpuUsageSample | None
+    # The mean load of its GPUs since the start, 0–100; absent if it is unknown.
+    load_percent: int | None
+    # The most memory in use on one of its GPUs; absent if it is unknown.
+    peak_memory_bytes: int | None
+
+
+class _GpuUsageSample(TypedDict):
+    # The time since the start of the attempt, in milliseconds.
+    age_ms: int
+
+
+class GpuUsageSample(_GpuUsageSample, total=False):
+    """The use of an attempt's GPUs at one moment."""
+
+    # The mean load of its GPUs since the sample before, 0–100; absent if it is unknown.
+    load_percent: int | None
+    # The most memory in use on one of its GPUs since the sample before; absent if it is unknown.
+    memory_bytes: int | None
+
+
+class _GroupGpus(TypedDict):
+    # The running and finished attempts that the figures cover.
+    attempts: int
+    # At most 5 of these: running ones first, and then those with the most idle time.
+    idle: list[IdleGpus]
+    # The number of attempts with GPUs that are held and idle.
+    idle_attempts: int
+    # Whether figures include other tasks of the tenant, which had fractions of the same GPU.
+    is_shared: bool
+    # The name of the tasks; empty if they have none, or if the job has more than 50 names.
+    name: str
+    # The GPUs that each task has reserved, in thousandths.
+    requested_gpu_milli: int
+
+
+class GroupGpus(_GroupGpus, total=False):
+    """The use of GPUs by a job's tasks that have the same name and the same request."""
+
+    # The GPUs to request next time, in thousandths; absent if that is not less than the request.
+    advised_gpu_milli: int | None
+    load_percent: UsedAmount | None
+    memory_bytes: UsedAmount | None
+
+
 class _GroupUsage(TypedDict):
     # Their finished attempts that the figures cover. Cancelled and lost ones do not count.
     attempts: int
@@ -921,6 +979,7 @@ class GroupUsage(_GroupUsage, total=False):
     # The memory to request next time; absent without attempts.
     advised_memory_bytes: int | None
     disk_bytes: UsedAmount | None
+    gpu: GroupGpus | None
 
 
 class Guarantee(TypedDict, total=False):
@@ -985,6 +1044,17 @@ class HealthStatus(_HealthStatus, total=False):
     clock_offsets_ms: dict[str, int]
 
 
+class HeldGpu(TypedDict, total=False):
+    """The use of one GPU by an attempt."""
+
+    # Its mean load, 0–100; absent if it is unknown.
+    load_percent: int | None
+    # The most memory in use; absent if it is unknown.
+    peak_memory_bytes: int | None
+    # The memory that it has; absent if it is unknown.
+    total_memory_bytes: int | None
+
+
 class _Identity(TypedDict):
     # Name of the token, or `owner` for requests over the node's own socket.
     name: str
@@ -1000,6 +1070,26 @@ class Identity(_Identity, total=False):
     # The tenant, for a role within a tenant.
     tenant: str | None
     user: MappedUser | None
+
+
+class _IdleGpus(TypedDict):
+    # The number of idle GPUs.
+    gpus: int
+    # The number of GPUs that the attempt holds, or of which it holds a fraction.
+    held_gpus: int
+    # The time for which all of them have been idle, in milliseconds.
+    idle_ms: int
+    # Whether the attempt still runs.
+    is_running: bool
+    # The task.
+    task: str
+
+
+class IdleGpus(_IdleGpus, total=False):
+    """GPUs that an attempt holds or held without using them."""
+
+    # The GPUs that would have been enough, in thousandths; absent if that is not less than the request.
+    advised_gpu_milli: int | None
 
 
 class _InputRequest(TypedDict):
@@ -1118,6 +1208,15 @@ class JobCreated(_JobCreated, total=False):
 
     # The ways in which it may differ from what its user expects, such as a task that cannot run yet.
     notes: list[str]
+
+
+class JobGpus(TypedDict):
+    """The use of GPUs by a job."""
+
+    # The groups of tasks that request GPUs, in the order of the job.
+    groups: list[GroupGpus]
+    # Whether groups or attempts are left out, because the job has too many.
+    is_partial: bool
 
 
 class _JobList(TypedDict):
@@ -2874,6 +2973,7 @@ class TaskResult(_TaskResult, total=False):
     # Whether somebody started a program in the attempt or connected to one of its ports. This includes other members
     # of its gang, and earlier attempts whose checkpoint it resumes. Absent if unknown, and for `noop`.
     entered: bool | None
+    gpu: GpuUsage | None
     # Whether the list of `GET /v1/tasks/{id}/changes` has entries. Absent if the result has no such list.
     has_changes: bool | None
     # A description of the outcome for users.
@@ -2923,6 +3023,7 @@ class TaskStatus(_TaskStatus, total=False):
     dropped_checkpoint: str | None
     # The command with its item in place of the placeholders, if it has any. Lists of tasks do not have it.
     filled_command: list[str] | None
+    gpu: GpuUsage | None
     # Its position in its array, as in `GREY_INDEX`. A rerun keeps it.
     index: int | None
     # Its item in its array, as in `GREY_ITEM`.
@@ -2948,15 +3049,20 @@ class TaskStatus(_TaskStatus, total=False):
     worker: str | None
 
 
-class TaskUsage(TypedDict):
-    """The use of resources by an attempt over time."""
-
+class _TaskUsage(TypedDict):
     # The number of the attempt; 0 before the first one.
     attempt: int
     # At most 64 samples over its whole run, oldest first. An attempt of less than about 2 s has none.
     samples: list[UsageSample]
     # The task.
     task: str
+
+
+class TaskUsage(_TaskUsage, total=False):
+    """The use of resources by an attempt over time."""
+
+    # The same for its GPUs; absent if it has none, or if its worker does not measure them.
+    gpu_samples: list[GpuUsageSample]
 
 
 class _TaskVerification(TypedDict):
