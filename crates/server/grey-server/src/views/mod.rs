@@ -5,7 +5,6 @@ pub mod disconnect;
 pub mod environments;
 mod estimate;
 pub mod explanation;
-pub mod gpus;
 pub mod health;
 mod jobs;
 pub mod placement;
@@ -32,8 +31,8 @@ pub use jobs::{
     mapped_user, no_such, tasks_of_job, tenant_of_ended_job, tenant_of_job, tenant_of_task,
 };
 pub use results::{
-    add_running_times, attempt_with_files, dropped_checkpoint, ended_attempt, result_notes, result_with_gpus,
-    status_and_attempt, stopped_attempt, successes, task_result, task_status,
+    add_running_times, attempt_with_files, dropped_checkpoint, ended_attempt, gpus, result_notes,
+    result_with_gpus, status_and_attempt, stopped_attempt, successes, task_result, task_status,
 };
 pub(crate) use task_facts::TASKS_READ;
 pub use task_facts::{

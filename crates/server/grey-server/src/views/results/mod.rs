@@ -1,5 +1,6 @@
 //! The status of a task, and the results of its attempts.
 
+pub mod gpus;
 mod notes;
 pub mod successes;
 
@@ -205,9 +206,9 @@ pub fn status_and_attempt(
         .flatten();
     let gpu = match &result {
         Some(result) if result.attempt == attempt => result.gpu.clone(),
-        _ if is_heard => super::gpus::usage(stored, facts, attempt, true)?,
+        _ if is_heard => gpus::usage(stored, facts, attempt, true)?,
         // A cancelled attempt has no result, but its worker has sent the series.
-        _ if state == "cancelled" => super::gpus::usage(stored, facts, attempt, false)?,
+        _ if state == "cancelled" => gpus::usage(stored, facts, attempt, false)?,
         _ => None,
     };
     let kept = if state == "cancelled" { kept_attempt(stored, facts, reports)? } else { None };
@@ -292,7 +293,7 @@ pub fn result_with_gpus(
 ) -> Result<Option<TaskResult>, Problem> {
     let Some(mut result) = task_result(&stored.live, facts.task, facts.job, attempt) else { return Ok(None) };
     if result.cached_from.is_none() {
-        result.gpu = super::gpus::usage(stored, facts, result.attempt, false)?;
+        result.gpu = gpus::usage(stored, facts, result.attempt, false)?;
     }
     Ok(Some(result))
 }

@@ -3,10 +3,10 @@
 use grey_api::{GpuUsage, GpuUsageSample, HeldGpu, Problem};
 use grey_core::{AttemptId, Epoch, GPU, GpuSample};
 
-use super::TaskFacts;
 use crate::node::StoredWork;
 use crate::problems::unreadable;
 use crate::samples::GpuAttempt;
+use crate::views::task_facts::TaskFacts;
 
 /// The measured GPUs of an attempt. `is_running` says whether the worker still reports on it.
 fn measured(
