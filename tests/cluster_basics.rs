@@ -168,9 +168,23 @@ fn snapshot_restores_whole_cluster_on_new_server() {
     cluster.ok(&["tenant", "create", "ada"]);
     let token = cluster.json(&["token", "create", "hers", "--role", "submitter", "--tenant", "ada"]);
     run_large(&cluster);
+    let as_ada = |arguments: &[&str]| {
+        let mut command = cluster.command(arguments);
+        Ran::of(command.env("GREY_TOKEN", token["token"].as_str().unwrap()).output().unwrap())
+    };
+    std::fs::create_dir(cluster.path("raw")).unwrap();
+    std::fs::write(cluster.path("raw/a"), "hers\n").unwrap();
+    cluster.ok(&["data", "add", "-t", "ada", "rows", "raw"]);
+    let refused = as_ada(&["data", "delete", "rows"]);
+    assert!(refused.errors.contains("the data set rows@1 belongs to"), "{}", refused.errors);
+    let foreign = as_ada(&["data", "list", "-t", "default"]);
+    assert!(foreign.errors.contains("unknown_tenant"), "{}", foreign.errors);
     let waits = cluster.json(&["submit", cluster.task_file("waits", "sleep 600").to_str().unwrap()]);
     let taken = cluster.try_json(&["cluster", "snapshot", "all.snapshot"]).expect("it is taken");
-    assert_eq!(taken["contents"], 2, "the input, which is also the output, and its time: {taken}");
+    assert_eq!(
+        taken["contents"], 4,
+        "the input, which is also the output, its time, a pack and an index: {taken}"
+    );
     assert!(!cluster.path("all.snapshot.part").exists());
     let mode = std::fs::metadata(cluster.path("all.snapshot")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600, "it holds what a server's disk does");
@@ -223,8 +237,7 @@ fn snapshot_restores_whole_cluster_on_new_server() {
     assert_eq!(job["counts"]["pending"], 1, "{job}");
     cluster.ok(&["job", "cancel", waits["job"].as_str().unwrap()]);
     cluster.start_worker("w2");
-    let mut command = cluster.command(&["run", "--", "echo", "hers"]);
-    let ran = Ran::of(command.env("GREY_TOKEN", token["token"].as_str().unwrap()).output().unwrap());
+    let ran = as_ada(&["run", "--in", "data:rows", "--", "cat", "rows/a"]);
     assert_eq!((ran.status, ran.text.as_str()), (0, "hers\n"), "{}", ran.errors);
     let made =
         cluster.command(&["job", "list"]).env("GREY_TOKEN", restored_token(&cluster)).output().unwrap();

@@ -1,6 +1,7 @@
 //! Real projects: local environments, defaults, terminals, and the views of a submitter.
 
 mod complete_results;
+mod data_sets;
 mod decisions;
 mod defaults;
 mod detached;

@@ -11,8 +11,8 @@ from typing import Any
 from python_types import REFERENCE, merged
 
 # The schemas that the client's methods name. Those that they refer to follow.
-REQUESTS = ["JobRequest"]
-STATUSES = ["JobCreated", "JobList", "TaskList", "CancelResponse", "ClusterStatus"]
+REQUESTS = ["JobRequest", "DataRequest"]
+STATUSES = ["JobCreated", "JobList", "TaskList", "CancelResponse", "ClusterStatus", "DataAdded", "DataList"]
 # Other objects have the name of their schema, and other words are a `string`.
 NAMES = {
     "BlobRequest": "Content",

@@ -13,7 +13,7 @@ REFERENCE = "#/components/schemas/"
 # Writes whose repetition has no further effect.
 REPEATABLE = re.compile(
     r"(set_(?!schedule|trust_policy)|(un)?cordon_|pause_|resume_|suspend_|simulate_|cancel_(job|task)$).*"
-    r"|delete_job_content|revoke_token"
+    r"|add_data_version|delete_job_content|revoke_token"
 )
 # Frequent operations have shorter names.
 NAMES = {
@@ -26,7 +26,7 @@ NAMES = {
     "get_usage": "usage",
 }
 # Their `tenant` names an owner, so the client's own is the default. Elsewhere it is a filter.
-OF_OWN_TENANT = re.compile(r"/v1/schedules\b.*")
+OF_OWN_TENANT = re.compile(r"/v1/(schedules|data)\b.*")
 OWN_JOB = """        if self.tenant and not body["job"].get("tenant"):
             body = {**body, "job": {**body["job"], "tenant": self.tenant}}
 """

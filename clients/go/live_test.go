@@ -139,6 +139,7 @@ func TestLiveLocalClusterOverSocketAndLoopback(t *testing.T) {
 	socket := connect(t, Options{Address: "unix:" + filepath.Join(data, "grey.sock")})
 	until(ctx, t, hasWorker(ctx, socket))
 	exercise(ctx, t, socket)
+	exerciseData(ctx, t, socket)
 
 	_, token, _ := strings.Cut(local.log(), "GREY_TOKEN=")
 	token, _, _ = strings.Cut(token, "\n")

@@ -47,6 +47,11 @@ func TestRequestsHaveTheirPathsAndQueries(t *testing.T) {
 			_, err := c.Jobs(within(t), JobFilter{Name: "n", State: StateFailed, Labels: []string{"a=1", "b"}, Limit: 5})
 			return err
 		},
+		"GET /v1/data":            func(c *Client) error { _, err := c.DataSets(within(t)); return err },
+		"GET /v1/data/a@2":        func(c *Client) error { _, err := c.Data(within(t), "a@2"); return err },
+		"GET /v1/data/a/versions": func(c *Client) error { _, err := c.DataVersions(within(t), "a"); return err },
+		"DELETE /v1/data/a":       func(c *Client) error { _, err := c.DeleteData(within(t), "a"); return err },
+		"POST /v1/data":           func(c *Client) error { _, err := c.AddData(within(t), DataRequest{}); return err },
 		"GET /v1/jobs/j1/tasks?from=t7": func(c *Client) error {
 			_, err := c.JobTasks(within(t), "j1", TaskFilter{From: "t7"})
 			return err

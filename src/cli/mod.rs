@@ -208,6 +208,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, Error> {
         Command::Token(command) => token::token(&command, &target()?, output),
         Command::User(command) => user::user(&command, &target()?, output),
         Command::Schedule(command) => schedule::schedule(&command, &target()?, output),
+        Command::Data(command) => commands::work::data::data(&command, &target()?, output),
         Command::Secret(command) => secret::secret(&command, &target()?, output),
         Command::DownloadCache(command) => download_cache::download_cache(&command, &target()?, output),
         Command::Audit(command) => audit::audit(&command, target, output),

@@ -123,6 +123,26 @@ fn expired_log_is_refused_while_its_content_stays_as_an_upload() {
 }
 
 #[test]
+fn data_set_keeps_its_blobs_after_its_job_and_all_promises_have_expired() {
+    let home = Home::new();
+    done(&home, SHORT_BLOBS, &["cluster", "retention", "--results", "1h", "--now"]);
+    submit_large(&home);
+    done(&home, SHORT_BLOBS, &["job", "wait", "j1"]);
+    done(&home, SHORT_BLOBS, &["data", "add", "numbers", "--from", "j1", "numbers"]);
+    done(&home, SHORT_BLOBS, &["cluster", "retention", "--results", "2s", "--now"]);
+    blobs(&home).iter().for_each(|digest| expire(&home, digest));
+    wait_until("the result has expired", || {
+        is_gone(&home, SHORT_BLOBS, &["task", "result", "t1", "--results", "r"])
+    });
+    wait_for_looks(&home, 2);
+    assert_eq!(blobs(&home).len(), 3, "the file, its pack and its index");
+    done(&home, SHORT_BLOBS, &["data", "get", "numbers"]);
+    done(&home, SHORT_BLOBS, &["data", "delete", "numbers"]);
+    blobs(&home).iter().for_each(|digest| expire(&home, digest));
+    wait_until("its blobs are gone", || blobs(&home).is_empty());
+}
+
+#[test]
 fn expired_logs_and_files_are_deleted_and_proofs_stay_valid() {
     let home = Home::new();
     done(&home, SHORT_BLOBS, &["cluster", "status"]);

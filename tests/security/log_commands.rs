@@ -111,6 +111,8 @@ pub const WAYS: &[(&str, &[Way])] = &[
     ("SetSecret", &[Endpoint("post /v1/tenants/{name}/secrets/{secret}")]),
     ("RemoveSecret", &[Endpoint("delete /v1/tenants/{name}/secrets/{secret}")]),
     ("LockSecrets", &[Server]),
+    ("AddData", &[Endpoint("post /v1/data")]),
+    ("DeleteData", &[Endpoint("delete /v1/data/{data}")]),
     ("SetSchedule", &[Endpoint("post /v1/schedules")]),
     ("RemoveSchedule", &[Endpoint("delete /v1/schedules/{schedule}")]),
     (

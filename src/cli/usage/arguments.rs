@@ -11,7 +11,8 @@ use crate::cli::commands::operate::{
     autoscale, bench, cluster, node, partition, simulation, tenant, token, top, trust,
 };
 use crate::cli::commands::work::{
-    download_cache, environment, events, image, init, job, map, run, schedule, secret, slurm, submit, task,
+    data, download_cache, environment, events, image, init, job, map, run, schedule, secret, slurm, submit,
+    task,
 };
 use crate::cli::global::Global;
 use crate::cli::hosting;
@@ -129,6 +130,9 @@ pub enum Command {
     /// Manage schedules, which submit jobs at set times
     #[command(subcommand)]
     Schedule(schedule::ScheduleCommand),
+    /// Manage data sets: files that tasks get by name
+    #[command(subcommand)]
+    Data(data::DataCommand),
     /// Manage secrets: values that tasks get by name
     #[command(subcommand)]
     Secret(secret::SecretCommand),

@@ -6,7 +6,10 @@ use clap::{Arg, Command};
 const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Run work (users)",
-        &["run", "shell", "attach", "map", "submit", "task", "job", "schedule", "secret", "events", "ui"],
+        &[
+            "run", "shell", "attach", "map", "submit", "task", "job", "schedule", "data", "secret", "events",
+            "ui",
+        ],
     ),
     (
         "Set up (users)",

@@ -24,6 +24,7 @@ from .frames import written_path
 from .operations import Operations
 from .programs import Program
 from .shipping.snapshots import environment_of
+from .steps import run_step
 from .transport import DeadlineError, Transport
 
 if TYPE_CHECKING:
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
     from .sidecar import Response
     from .types import (
         BlobCreated,
+        DataAdded,
+        DataVersion,
         EndedTasks,
         EventMessage,
         ExecutionProof,
@@ -225,6 +228,16 @@ class Client(Operations):
             return iter(functools.partial(file.read, sidecar.PIECE_BYTES), b"")
 
         return cast("BlobCreated", self._transport.call({"call": "upload"}, pieces).answer)
+
+    def upload_data(self, name: str, path: str | PathLike[str]) -> DataAdded:
+        """Store a directory or a file as the next version of a data set, as `grey data add` does."""
+        step = {"call": "add_data", **self._transport.route, "name": name, "path": written_path(path)}
+        return cast("DataAdded", run_step(step))
+
+    def download_data(self, name: str, path: str | PathLike[str]) -> DataVersion:
+        """Copy a data set such as `mnist` or `mnist@3` to a path, as `grey data get` does."""
+        step = {"call": "get_data", **self._transport.route, "name": name, "path": written_path(path)}
+        return cast("DataVersion", run_step(step))
 
     def missing_blobs(self, digests: Iterable[str]) -> list[str]:
         """Check up to 1,000 SHA-256 digests, and return those whose data the cluster does not have."""

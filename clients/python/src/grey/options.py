@@ -96,7 +96,10 @@ class Options(NotesGiven):
     project: str | PathLike[str] | Literal[False] | None = None
     """The directory that the call gets instead of the project of `grey run`. With False, it gets no project."""
     inputs: Sequence[str | PathLike[str]] | Mapping[str, str | PathLike[str]] = ()
-    """Files or directories in the call's working directory, such as `["model.onnx"]` or `{"in/a.csv": "a.csv"}`."""
+    """Files or directories in the call's working directory, such as `["model.onnx"]` or `{"in/a.csv": "a.csv"}`.
+
+    `"data:NAME"` and `"data:NAME@3"` name a data set.
+    """
     outputs: Sequence[str] = ()
     """Patterns of the files to keep for `Future.save_files`; none with `[]`. By default, all come back at once."""
     cache: bool | Literal["always", "strict"] = False
@@ -189,12 +192,12 @@ class Options(NotesGiven):
 
     @functools.cached_property
     def files(self) -> dict[str, str]:
-        """The inputs, by their places in the working directory. Wildcards and URLs are their own places."""
+        """The inputs, by their places in the working directory. Wildcards, URLs and data sets are their own places."""
         if hasattr(self.inputs, "items"):
             return {os.fspath(place): located("inputs", source) for place, source in self.inputs.items()}
         sources = [located("inputs", source) for source in self.inputs]
         # The name of `..` is that of its directory.
-        return {Path(os.path.normpath(one)).name if os.path.exists(one) else one: one for one in sources}  # noqa: PTH110
+        return {Path(os.path.normpath(one)).name if is_local(one) else one: one for one in sources}
 
     @functools.cached_property
     def _environment(self) -> str | None:
@@ -214,7 +217,7 @@ class Options(NotesGiven):
                 table["optional_outputs" if name == "outputs" else name] = written(value, UNITS.get(name, ""))
         if self.files:
             keys["inputs"] = [
-                {"path": source, "to": place} if os.path.exists(source) or place != source else source  # noqa: PTH110
+                {"path": source, "to": place} if is_local(source) or place != source else source
                 for place, source in self.files.items()
             ]
         if self.project:
@@ -232,8 +235,15 @@ class Options(NotesGiven):
         return keys
 
 
+def is_local(source: str) -> bool:
+    """Whether a result of `located` is a file or a directory of this machine."""
+    return not source.startswith("data:") and os.path.exists(source)  # noqa: PTH110
+
+
 def located(option: str, source: str | PathLike[str]) -> str:
-    """The absolute path of a file. A string can also be a URL, the name of an image, or have wildcards."""
+    """The absolute path of a file. A string can also be a URL, a data set, an image, or have wildcards."""
+    if option == "inputs" and isinstance(source, str) and source.startswith("data:"):
+        return source
     if Path(source).exists():
         return str(Path(source).absolute())
     if isinstance(source, str) and (option == "image" or any(part in source for part in ("://", *"*?[{"))):

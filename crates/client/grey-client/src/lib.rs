@@ -5,6 +5,7 @@
 pub mod benchmark;
 pub mod clock;
 pub mod connection;
+pub mod data;
 pub mod decisions;
 pub mod download_cache;
 pub mod environment;

@@ -457,8 +457,10 @@ impl Inputs {
         let used = self.local.used.borrow();
         let is_whole = |sent: &SentDirectory| sent.part.only.is_none() && sent.part.outputs.is_empty();
         let mut projects = used.directories.iter().filter(|(sent, _)| sent.purpose == Purpose::Project);
-        let (_, entries) = projects.find(|(sent, _)| sent.top == project && is_whole(sent))?;
-        Some(entries.iter().map(|(path, _)| path.clone()).collect())
+        let (sent, entries) = projects.find(|(sent, _)| sent.top == project && is_whole(sent))?;
+        let mut paths = BTreeSet::from_iter(entries.iter().map(|(path, _)| path.clone()));
+        paths.extend(sent.part.ways_to_replaced().map(|path| path.as_bytes().to_vec()));
+        Some(paths)
     }
 
     /// The paths of a project, each with whether it is a directory. It reads no file.
@@ -487,7 +489,7 @@ impl Inputs {
         )
     }
 
-    fn add_directory(&mut self, sent: SentDirectory, place: &Path) -> Result<(), Error> {
+    pub(crate) fn add_directory(&mut self, sent: SentDirectory, place: &Path) -> Result<(), Error> {
         let known = self.scanned.borrow().get(&sent).cloned();
         let directory = match known {
             Some(known) => known,

@@ -5,6 +5,7 @@ mod archives;
 mod commit;
 mod comparison;
 mod content;
+mod data;
 mod digest_cache;
 mod directories;
 mod error;
@@ -29,6 +30,7 @@ pub use commit::{
 };
 pub use comparison::Comparison;
 pub use content::{Image, Inputs, SentFile, Upload};
+pub use data::{DataCopy, DataFiles, PLACEHOLDERS, STAGING};
 pub use digest_cache::{DigestCache, remove_old_records};
 pub use directories::summary_of_results;
 pub use error::{Error, Fault};

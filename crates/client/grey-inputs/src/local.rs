@@ -36,11 +36,11 @@ pub struct LocalSettings {
 pub struct Previewed {
     /// The path in the working directory. Standard input and archives have their local path.
     pub path: String,
-    /// `file`, `directory`, `symlink`, `stdin` or `archive`.
+    /// `file`, `directory`, `symlink`, `stdin`, `archive` or `data`.
     pub kind: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<u64>,
-    /// The target of a symlink.
+    /// The target of a symlink, or the name of a data set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// The rule that leaves it out, or another cause.
@@ -98,6 +98,7 @@ impl Local {
     ) -> Result<Report, Error> {
         let mut walk = self.walk_of(&sent.top);
         walk.keeps_ignored_directories = self.keeps_ignored_directories.get();
+        walk.replaced = sent.part.replaced.iter().map(|path| path.as_bytes().to_vec()).collect();
         if sent.purpose == Purpose::Project
             && let Some(decided) = sent.top.canonicalize().ok().and_then(|real| self.decided.get(&real))
         {

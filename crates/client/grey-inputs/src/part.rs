@@ -13,6 +13,8 @@ pub struct ProjectPart {
     pub outputs: Vec<Pattern>,
     /// The path of the task file. It describes the tasks and is no input, so that an edit of one keeps the others cached.
     pub task_file: Option<String>,
+    /// The paths at which the task gets data sets instead.
+    pub replaced: Vec<String>,
 }
 
 /// The directories above a path, and the path itself.
@@ -31,13 +33,25 @@ impl ProjectPart {
         candidates.any(|path| self.outputs.iter().any(|pattern| pattern.matches(path, Hidden::Matched)))
     }
 
+    /// The replaced paths, and the directories above them.
+    pub(crate) fn ways_to_replaced(&self) -> impl Iterator<Item = &str> {
+        self.replaced.iter().flat_map(|path| lineage(path))
+    }
+
+    fn is_replaced(&self, path: &str, is_directory: bool) -> bool {
+        lineage(path).any(|above| self.replaced.iter().any(|replaced| replaced == above))
+            || (is_directory && self.ways_to_replaced().any(|way| way == path))
+    }
+
     /// Whether it has a path for its own sake, and not only as the way to another one.
     pub fn has(&self, path: &str, is_directory: bool) -> bool {
         let is_selected =
             |only: &Vec<Pattern>| only.iter().any(|pattern| ProjectPart::selects(pattern, path));
         let is_named = || self.only.iter().flatten().any(|pattern| pattern.names(path));
         let is_left_out = self.is_output(path, is_directory) || self.task_file.as_deref() == Some(path);
-        self.only.as_ref().is_none_or(is_selected) && (!is_left_out || is_named())
+        !self.is_replaced(path, is_directory)
+            && self.only.as_ref().is_none_or(is_selected)
+            && (!is_left_out || is_named())
     }
 
     /// Whether it would have a path, or anything that its list names below that directory.

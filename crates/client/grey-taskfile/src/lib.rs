@@ -10,10 +10,10 @@ pub mod variables;
 
 pub use grey_document::Format;
 pub use job::{
-    CallOptions, Context, Description, EARLIER_JOB, FlaggedTask, GridParameter, Kind, MAX_FILE_BYTES,
-    Overrides, PipedFile, Prepared, Rules, ScheduleSettings, TaskFacts, check_line, declared_output,
-    map_by_item, map_command, map_lines, map_warning, of_other_system, read, read_in, read_piped, read_text,
-    translated,
+    CallOptions, Context, DataInput, Description, EARLIER_JOB, FlaggedTask, GridParameter, Kind,
+    MAX_FILE_BYTES, Overrides, PipedFile, Prepared, Rules, ScheduleSettings, TaskFacts, check_line,
+    declared_output, map_by_item, map_command, map_lines, map_warning, of_other_system, read, read_in,
+    read_piped, read_text, translated,
 };
 pub use keys::flags::{TaskFlag, task_flags};
 pub use keys::options::{

@@ -9,6 +9,7 @@ use grey_client::{NoticeKind, Reporter, harmless};
 use grey_inputs::read_bounded;
 use grey_io::shell::shell_word;
 use grey_proof::RootFile;
+use grey_request::DataName;
 use grey_taskfile::{Description, MAX_FILE_BYTES};
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +45,8 @@ pub struct Needs<'a> {
     pub gaps: &'a [String],
     /// The paths of inputs that the commit lacks.
     pub files: &'a [String],
+    /// The data sets that tasks got, each with its digest.
+    pub data: &'a [(DataName, String)],
 }
 
 fn text_of(path: &Path) -> Result<String, Error> {
@@ -205,6 +208,15 @@ impl Publication {
             text += "\nThe job also got files that the commit lacks. Put them into your clone:\n\n";
             text.extend(needs.files.iter().map(|path| format!("- `{}`\n", harmless(path))));
         }
+        if !needs.data.is_empty() {
+            text += "\nThe job also got data sets, which this directory lacks:\n\n";
+            text.extend(
+                needs.data.iter().map(|(name, digest)| format!("- `{name}`, with the digest `{digest}`\n")),
+            );
+            text += "\nGet a copy of each from its source, or with `grey data get NAME@VERSION PATH` on the author's cluster.\n\
+                     Put it where the tasks get it, or add `--data NAME=PATH` to the command. Without a copy, the verdict\n\
+                     has the gap `data`.\n";
+        }
         if !needs.gaps.is_empty() {
             text += "\nThe study is incomplete: without `--allow`, the verdict says what could not be compared.\n";
         }
@@ -217,6 +229,10 @@ impl Publication {
             None => format!("grey submit - --wait --results mine < DIRECTORY/{TASK_FILE}"),
         };
         text += &format!("\n## Run the job again\n\n```sh\ngit checkout {commit}\n{enter}{submit}\n```\n");
+        if !needs.data.is_empty() {
+            text += "\nOn another cluster, first store each data set with `grey data add NAME PATH`. It prints the version\n\
+                     there, which must replace any other number in the study's files.\n";
+        }
         if !self.description.changes().is_empty() {
             text += &format!("\nThe author has also given flags, which `{MANIFEST}` lists.\n");
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use grey_client::harmless;
 use grey_proof::Check;
+use grey_request::DataName;
 use serde::Serialize;
 
 use crate::statements::{OWNERS, REQUIRED};
@@ -32,6 +33,7 @@ pub enum Gap {
     Packages,
     Image,
     Files,
+    Data,
     Uncommitted,
     EarlierJobs,
     Cache,
@@ -41,7 +43,7 @@ pub enum Gap {
 }
 
 impl Gap {
-    pub const NAMES: [(Gap, &str); 19] = [
+    pub const NAMES: [(Gap, &str); 20] = [
         (Gap::Entered, "entered"),
         (Gap::Unsuccessful, "unsuccessful"),
         (Gap::Channel, "channel"),
@@ -55,6 +57,7 @@ impl Gap {
         (Gap::Packages, "packages"),
         (Gap::Image, "image"),
         (Gap::Files, "files"),
+        (Gap::Data, "data"),
         (Gap::Uncommitted, "uncommitted"),
         (Gap::EarlierJobs, "earlier-jobs"),
         (Gap::Cache, "cache"),
@@ -290,6 +293,17 @@ impl Report {
     pub fn files_beside_commit(&self) -> Vec<String> {
         let paths = self.document.pointer("/commit/differences").and_then(|paths| paths.as_array());
         paths.into_iter().flatten().filter_map(|path| path.as_str()).map(str::to_owned).collect()
+    }
+
+    /// The data sets of the job, each with its digest.
+    pub fn data_sets(&self) -> Vec<(DataName, String)> {
+        let named = |data: &serde_json::Value| {
+            let version = data.get("version").and_then(|version| version.as_u64()?.try_into().ok());
+            let name = DataName { name: data.get("name")?.as_str()?.to_owned(), version };
+            Some((name, data.get("digest")?.as_str()?.to_owned()))
+        };
+        let all = self.document.get("data").and_then(|all| all.as_array());
+        all.into_iter().flatten().filter_map(named).collect()
     }
 
     /// The names of its gaps, each once.

@@ -2,6 +2,7 @@
 
 mod calendar;
 mod changes;
+mod data;
 mod devices;
 mod following;
 pub mod image;
@@ -23,6 +24,7 @@ mod task;
 
 pub use calendar::Calendar;
 pub use changes::TaskChanges;
+pub use data::{DATA_LABEL_PREFIX, DATA_PREFIX, DataName, InvalidDataName};
 pub use devices::devices;
 pub use grey_core::{
     Change, DOWNLOAD_CACHE_MOUNT, Definition, GPU_MODEL_LABEL, GpuNeeds, IN_PLACE, InputDifference,
@@ -45,4 +47,4 @@ pub use submission::{
     BUILDS_LABEL, COMMIT_LABELS, GAPS_LABELS, JobFields, LAYOUT_LABELS, PROJECT_LABEL, TaskGroup, check_job,
     checked, checked_as_released, listed, positions, push, submission,
 };
-pub use task::{TenantSettings, must_be_repeatable, uncovered_input};
+pub use task::{TenantSettings, directory, input, must_be_repeatable, uncovered_input};

@@ -88,6 +88,8 @@ pub fn rejected(rejection: &Rejection) -> Problem {
         Rejection::UnknownSchedule(_) => Problem::new(ErrorCode::NotFound, detail)
             .field("schedule")
             .hint("`grey schedule list` shows the tenant's schedules"),
+        Rejection::UnknownData(_) => Problem::new(ErrorCode::NotFound, detail)
+            .hint("`grey data list` shows the tenant's data sets, and `grey data add NAME PATH` stores one"),
         Rejection::ScheduleExists(_) => {
             Problem::new(ErrorCode::Conflict, detail).field("name").hint("`--replace` replaces it")
         }
@@ -131,8 +133,8 @@ fn quota_in_use(quota: &str, needed: u64, used: u64, limit: u64, retry_after_ms:
         let room = retry_after_ms
             .map_or_else(String::new, |wait_ms| format!("enough files expire in {}; ", rounded_up(wait_ms)));
         format!(
-            "{room}`grey job delete` deletes the files of a finished job at once, and `grey tenant prune` \
-             deletes unused uploads"
+            "{room}`grey job delete` deletes the files of a finished job at once, `grey data delete` a data set, and \
+             `grey tenant prune` deletes unused uploads"
         )
     } else if needed > limit {
         "its tasks can never all run at once; set `parallel`, or submit it without `within_quota`, and its \

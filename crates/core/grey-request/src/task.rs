@@ -87,12 +87,14 @@ fn reference(field: &str, digest: &str, size_bytes: u64) -> Result<BlobReference
     Ok(BlobReference { digest: value(field, digest)?, size_bytes })
 }
 
-fn input(request: InputRequest) -> Result<InputFile, Problem> {
+/// The file that a request names.
+pub fn input(request: InputRequest) -> Result<InputFile, Problem> {
     let blob = reference("inputs", &request.digest, request.size_bytes)?;
     Ok(InputFile { path: request.path, blob, executable: request.executable })
 }
 
-fn directory(request: DirectoryRequest) -> Result<InputDirectory, Problem> {
+/// The directory that a request names.
+pub fn directory(request: DirectoryRequest) -> Result<InputDirectory, Problem> {
     let index = reference("directories", &request.index_digest, request.index_size_bytes)?;
     let BlobReference { digest, size_bytes } = reference("directories", &request.digest, request.size_bytes)?;
     let content = DirectoryReference { digest, files: request.files, size_bytes, index };

@@ -77,6 +77,7 @@ pub use types::cluster::scaling::{
 pub use types::cluster::servers::{CopyStatus, ReplicationStatus, ServerStatus, losses_in_words};
 pub use types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 pub use types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
+pub use types::data::{DataAdded, DataList, DataRequest, DataVersion};
 pub use types::directories::{DirectoryRequest, OutputBlobs, OutputDirectory, OutputEntry};
 pub use types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 pub use types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};

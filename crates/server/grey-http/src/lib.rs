@@ -48,7 +48,7 @@ use tenants::{metrics, prices, quota, schedules, secrets, simulation, task_bound
 
 type Routes = Router<Arc<Node>>;
 
-/// Jobs, their events, and the schedules that submit them.
+/// Jobs, their events, their data sets, and the schedules that submit them.
 fn job_routes(router: Routes) -> Routes {
     router
         .route("/v1/jobs", post(submit::job).merge(get(jobs::list)))
@@ -74,6 +74,10 @@ fn job_routes(router: Routes) -> Routes {
         .route("/v1/jobs/{id}/description", get(jobs::description::show))
         .route(jobs::runs::PATH, post(jobs::runs::list))
         .route("/v1/events", get(events::all))
+        .route("/v1/data", get(tenants::data::list).merge(post(tenants::data::add)))
+        .route("/v1/data/{data}", get(tenants::data::show).merge(delete(tenants::data::delete)))
+        .route("/v1/data/{data}/versions", get(tenants::data::versions))
+        .route("/v1/data/{data}/files", get(tenants::data::files))
         .route("/v1/schedules", get(schedules::list).merge(post(schedules::set)))
         .route("/v1/schedules/{schedule}", get(schedules::show).merge(delete(schedules::remove)))
         .route("/v1/schedules/{schedule}/pause", post(schedules::set_paused::<true>))

@@ -9,6 +9,7 @@ pub mod catch_up;
 pub mod concurrency_limit;
 mod confirmations;
 pub mod control_client;
+pub mod data_sets;
 pub mod followers;
 pub mod gather;
 mod health;

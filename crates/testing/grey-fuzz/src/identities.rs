@@ -277,6 +277,37 @@ fn secret_command(kind: u8, seed: u8, bytes: &mut Bytes<'_>) -> Command {
     }
 }
 
+/// A command about a data set with this blob.
+fn data_command(tenant: TenantId, blob: grey_core::BlobReference, bytes: &mut Bytes<'_>) -> Command {
+    use grey_core::{AddData, DataContent, DeleteData, DirectoryReference, RemovalTimes};
+    let name = bytes.below(3).to_string();
+    if bytes.chance(3) {
+        let times = RemovalTimes { at_ms: bytes.near(WALL_MS), done_ms: bytes.near(WALL_MS) };
+        let first = bytes.below(4).into();
+        return Command::DeleteData(DeleteData { tenant, name, first, last: bytes.below(4).into(), times });
+    }
+    let content = DataContent {
+        directory: DirectoryReference {
+            digest: blob.digest,
+            files: 1,
+            size_bytes: blob.size_bytes,
+            index: blob,
+        },
+        file: None,
+        source: String::new(),
+        added_by: "ada".to_owned(),
+        owner: Digest::ZERO,
+        added_wall_ms: bytes.near(WALL_MS),
+    };
+    Command::AddData(Box::new(AddData {
+        tenant,
+        name,
+        content,
+        blobs: vec![blob],
+        other_bytes: bytes.near(0),
+    }))
+}
+
 /// A command about the uploads of a tenant.
 fn upload_command(tenant: TenantId, bytes: &mut Bytes<'_>) -> Command {
     use grey_core::{
@@ -284,7 +315,8 @@ fn upload_command(tenant: TenantId, bytes: &mut Bytes<'_>) -> Command {
         UploadReservation,
     };
     let (id, size_bytes, wall_ms) = (Digest([bytes.below(8); 32]), bytes.near(20), bytes.near(WALL_MS));
-    let origin = match bytes.below(6) {
+    let origin = match bytes.below(7) {
+        6 => return data_command(tenant, grey_core::BlobReference { digest: id, size_bytes }, bytes),
         kind @ (0 | 1) => {
             let row = UploadReservation { size_bytes, digest: Some(id), used_ms: wall_ms, signed_ms: None };
             return Command::ReserveUpload(ReserveUpload {

@@ -83,6 +83,8 @@ pub struct VerifyArguments {
     /// Read the task file and the tracked inputs from this commit of its repository [default: that of a publication]
     #[arg(long, value_name = "REV", help_heading = COMPARE_SUBJECT)]
     commit: Option<String>,
+    #[command(flatten)]
+    data: DataArgument,
     /// Look up the task file's images in their registries. Without this option, no registry is contacted
     #[arg(long, help_heading = COMPARE_SUBJECT)]
     resolve_images: bool,
@@ -113,6 +115,19 @@ impl AllowArgument {
         let allowed = Gap::NAMES.into_iter().filter(|(_, name)| self.allow.iter().any(|given| given == name));
         Strictness::allowing(allowed.map(|(gap, _)| gap))
     }
+}
+
+#[derive(clap::Args)]
+pub struct DataArgument {
+    /// Your copy of a data set of the task file [default: at the path where the tasks get it]
+    #[arg(long, value_name = "NAME=PATH", value_parser = named_copy, help_heading = COMPARE_SUBJECT)]
+    data: Vec<bundle::NamedCopy>,
+}
+
+fn named_copy(text: &str) -> Result<bundle::NamedCopy, String> {
+    let (name, path) = text.split_once('=').ok_or("write the data set and its path, as in mnist=data/raw")?;
+    let name = name.parse().map_err(|error: grey_request::InvalidDataName| error.to_string())?;
+    Ok(bundle::NamedCopy { name, path: path.into() })
 }
 
 /// The given root file, or that of the local cluster.
@@ -181,10 +196,12 @@ pub fn check_before_publishing(
     publication: &Publication,
     root: &RootFile,
     allow: &AllowArgument,
+    data: &DataArgument,
     output: &Output,
 ) -> Result<Report, Error> {
     let comparisons = bundle::Comparisons {
         task_file: None,
+        data: &data.data,
         results: None,
         evidence: Vec::new(),
         quorum: None,
@@ -232,6 +249,7 @@ fn check(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) 
         }
         let comparisons = bundle::Comparisons {
             task_file: arguments.task_file.as_deref(),
+            data: &arguments.data.data,
             results: arguments.results.as_deref(),
             evidence: [Some(&arguments.proof), arguments.root.as_ref()]
                 .into_iter()
@@ -252,8 +270,11 @@ fn check(arguments: &VerifyArguments, target: Option<&Target>, output: &Output) 
         }
         return bundle::verify(path, &arguments.proof, &root, &comparisons, output);
     }
-    let of_bundles =
-        [("--task-file", arguments.task_file.is_some()), ("--reproduced", requirements.reproduced.is_some())];
+    let of_bundles = [
+        ("--task-file", arguments.task_file.is_some()),
+        ("--data", !arguments.data.data.is_empty()),
+        ("--reproduced", requirements.reproduced.is_some()),
+    ];
     if let Some((flag, _)) = of_bundles.into_iter().find(|(_, is_given)| *is_given) {
         let error =
             Error::usage(format!("{flag} needs a bundle, and {} is not one", arguments.proof.display()));

@@ -33,6 +33,7 @@ fn stages_table(stages: &[DryRunStage]) -> String {
 
 fn row(entry: &Previewed) -> Vec<String> {
     let path = match (entry.kind, &entry.target) {
+        ("data", Some(name)) => format!("{} ({name})", entry.path),
         (_, Some(target)) => format!("{} -> {target}", entry.path),
         ("directory", _) => format!("{}/", entry.path),
         ("stdin", _) => format!("{} (standard input)", entry.path),
@@ -64,7 +65,7 @@ pub fn print_with_stages(inputs: &Inputs, stages: &[DryRunStage], output: &Outpu
     let (sent, left_out): (Vec<_>, Vec<_>) = entries.iter().partition(|entry| entry.left_out.is_none());
     output.note(&format!(
         "{} file(s) with {} would be sent, and {} path(s) are left out; nothing was submitted",
-        sent.iter().filter(|entry| entry.kind != "directory").count(),
+        sent.iter().filter(|entry| !["directory", "data"].contains(&entry.kind)).count(),
         shown_size(sent.iter().filter_map(|entry| entry.size_bytes).sum()),
         left_out.len()
     ));

@@ -1,5 +1,6 @@
 //! Commands that submit work and follow it.
 
+pub mod data;
 pub mod download_cache;
 mod dry_run;
 pub mod environment;

@@ -292,6 +292,7 @@ pub fn submit(arguments: &SubmitArguments, target: &Target, output: &Output) -> 
     let reading = arguments.reading.settings();
     if arguments.dry_run {
         Environments::of(prepared, &reading)?.describe(target, output)?;
+        grey_client::data::describe(prepared, target, output)?;
         let with_digests = || {
             let ready = read(arguments, &source, Mode::DryRun, target, output)?;
             Submission::new(ready, &reading, results.as_ref(), Origin::Submit)

@@ -169,6 +169,8 @@ class Series:
         self._warned: set[str] = set()
         self._changes_in_a_row = 0
         self._rehashes = False
+        # The version that each data set without a number has stood for in the latest snapshot.
+        self._latest_data: dict[str, int] = {}
         self._is_reproducible = bool(given(layers, "reproducible"))
         # The state of the program, and of the sidecar's events, in which the latest snapshot is known to hold.
         self._probe_directory = directory_probe()
@@ -194,7 +196,12 @@ class Series:
                     self._variables, self._directory, self._mentions = None, directory, self._mentions.renewed()
                 if self._mentions.add(key, packed, is_declared=self.is_cached or self._is_reproducible):
                     self._variables = None
-                if self._latest and self._variables is not None and self._holds(self._latest):
+                if (
+                    self._latest
+                    and self._variables is not None
+                    and self._holds(self._latest)
+                    and self._has_latest_data()
+                ):
                     self._changes_in_a_row = 0
                     return self._latest
                 self._variables, known = None, dict(variables)
@@ -216,6 +223,13 @@ class Series:
             self._holds_until = time.monotonic() + seconds
         return holds and not self._rehashes
 
+    def _has_latest_data(self) -> bool:
+        query = {"tenant": self._transport.route["tenant"]}
+        return all(
+            self._transport.json("GET", f"/v1/data/{name}", query=query)["version"] == version
+            for name, version in self._latest_data.items()
+        )
+
     def _prepare(self, earlier: Snapshot | None) -> Snapshot:
         begun, state, changes = time.monotonic(), InFile(), InFile()
         self._holds_until = 0.0
@@ -228,6 +242,7 @@ class Series:
             self._mentions = Mentions()
             raise
         self.seconds, self._rehashes, size = time.monotonic() - begun, answer["rehashes"], answer["changes_bytes"]
+        self._latest_data = answer["latest_data"]
         if earlier is None or size is None:
             snapshot = Snapshot(Setup(self._layers, answer), answer["files"], state, step)
             self.is_cached = snapshot.setup.is_cached

@@ -57,7 +57,7 @@ pub fn stages<'a>(
     }
     let mut submission = read()?;
     submission.complete(target, reporter);
-    let Submission { request, inputs, environments, task_file, .. } = submission;
+    let Submission { request, inputs, environments, data, task_file, .. } = submission;
     let lists = request.tasks.iter().filter_map(|task| {
         let digest = &task.items.as_ref()?.digest;
         let Upload::Bytes(list) = inputs.open(digest).ok()?? else { return None };
@@ -73,6 +73,7 @@ pub fn stages<'a>(
         let client = connect(target, reporter).await?.with_retries(None);
         client.act_for(request.job.tenant.as_deref());
         super::earlier_stages::find(&mut request.job, task_file.as_deref(), &client, reporter).await?;
+        crate::data::resolve(&data, &mut request.job, &client, reporter).await?;
         environments.look_up(&mut request.job, build, target, &client, reporter).await?;
         Ok(reporter.during("asking the cache", client.call(calls::dry_run_job(&request))).await?.stages)
     });

@@ -17,12 +17,13 @@ use grey_api::{Client, JobCreated, JobRequest, ScheduleRequest, ScheduleStatus, 
 use grey_inputs::Inputs;
 use grey_proof::Digest;
 use grey_request::{BUILDS_LABEL, COMMIT_LABELS, GAPS_LABELS, LAYOUT_LABELS, PROJECT_LABEL};
-use grey_taskfile::{Description, Prepared, TaskFacts};
+use grey_taskfile::{DataInput, Description, Prepared, TaskFacts};
 use prepare::Ready;
 
 use crate::Reporter;
 use crate::connection::session::{Target, connect};
 use crate::connection::submit::{Keyed, note_duplicate, submit_job, warn_of};
+use crate::data::{self, Resolved};
 use crate::environment::{BuildSettings, Built, Environments};
 use crate::error::Error;
 use crate::files::commit::MAX_OTHER_LABELS;
@@ -51,6 +52,7 @@ pub struct Submission<'a> {
     pub request: JobRequest,
     pub inputs: Inputs,
     pub environments: Environments,
+    data: Vec<DataInput>,
     /// The place to which the command will fetch the results.
     pub results: Option<&'a Destination>,
     origin: Origin,
@@ -75,7 +77,7 @@ impl<'a> Submission<'a> {
         let is_described = !matches!(origin, Origin::Map | Origin::Call);
         let description =
             if is_described { evidence::description(&prepared, &shell_variables) } else { None };
-        let Prepared { mut request, inputs, facts, project, .. } = prepared;
+        let Prepared { mut request, inputs, data, facts, project, .. } = prepared;
         if request.labels.len() + layout_labels.len() <= MAX_OTHER_LABELS {
             request.labels.extend(layout_labels);
         }
@@ -92,6 +94,7 @@ impl<'a> Submission<'a> {
             request,
             inputs,
             environments,
+            data,
             results,
             origin,
             facts,
@@ -132,6 +135,7 @@ impl<'a> Submission<'a> {
             mut request,
             inputs,
             environments,
+            data,
             results,
             origin,
             facts,
@@ -150,6 +154,7 @@ impl<'a> Submission<'a> {
         let client = connect(target, reporter).await?;
         client.act_for(request.tenant.as_deref());
         earlier_stages::find(&mut request, task_file.as_deref(), &client, reporter).await?;
+        let data = data::resolve(&data, &mut request, &client, reporter).await?;
         upload::send(&inputs, &client, reporter).await?;
         let built = environments.provide(&mut request, build, target, &client, reporter).await?;
         let mut gaps = evidence::record(&mut request, &inputs, &built, reporter);
@@ -162,7 +167,7 @@ impl<'a> Submission<'a> {
         }
         // Retries would wait for room in the quota.
         let client = if request.within_quota { client.with_retries(None) } else { client };
-        Ok(Sent { client, request, built, shell_variables, inputs, target, reporter })
+        Ok(Sent { client, request, built, data, shell_variables, inputs, target, reporter })
     }
 }
 
@@ -184,6 +189,7 @@ pub struct Sent<'a> {
     pub client: Client,
     pub request: JobRequest,
     pub built: Vec<Built>,
+    pub data: Resolved,
     pub inputs: Inputs,
     shell_variables: BTreeSet<String>,
     target: &'a Target,

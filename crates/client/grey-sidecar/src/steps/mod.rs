@@ -1,6 +1,7 @@
 //! Work that depends on the program's directory and variables. Each process does one step, and starts with those.
 
 mod changes;
+mod data;
 mod prepare;
 mod reads;
 mod reporter;
@@ -33,6 +34,8 @@ enum Step {
         cluster: String,
     },
     Prepare(Box<prepare::Request>),
+    AddData(data::Request),
+    GetData(data::Request),
 }
 
 pub fn run(host: Host) -> Result<(), Error> {
@@ -55,6 +58,8 @@ pub fn run(host: Host) -> Result<(), Error> {
             block_on(connect(&target_of(&cluster, host)?, reporter)).map(|_| json!({}))?
         }
         Step::Prepare(request) => prepare::prepare(&request, host, reporter)?,
+        Step::AddData(request) => data::add(&request, host, reporter)?,
+        Step::GetData(request) => data::get(&request, host, reporter)?,
     };
     frames::print(frames::ANSWER, &answer).map_err(|error| Error::io("write", "the answer", &error))
 }

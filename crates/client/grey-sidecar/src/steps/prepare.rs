@@ -76,13 +76,13 @@ pub fn prepare(request: &Request, host: Host, reporter: &dyn Reporter) -> Result
         Path::new(".").canonicalize().map_err(|error| Error::io("find", "the current directory", &error))?;
     let submission = submission(request, &options, defaults.as_ref(), (&target, &here), reporter)?;
     let build = BuildSettings { refresh: request.refreshes, network: None, variables: Default::default() };
-    let (mut task, inputs, built) = block_on(async {
-        let Sent { client, mut request, inputs, built, .. } =
+    let (mut task, inputs, built, data) = block_on(async {
+        let Sent { client, mut request, inputs, built, data, .. } =
             submission.send(&build, &target, reporter).await?;
         let mut task = request.tasks.pop().ok_or_else(|| Error::failed("the call has no task"))?;
         let empty = empty_project(&mut task)?;
         upload::send(&empty, &client, reporter).await?;
-        Ok((task, inputs, built))
+        Ok((task, inputs, built, data))
     })?;
     if request.interpreter != Interpreter::Unused {
         built.iter().try_for_each(|built| must_run_bytecode(built, &request.python))?;
@@ -93,8 +93,13 @@ pub fn prepare(request: &Request, host: Host, reporter: &dyn Reporter) -> Result
     let files = Map::from_iter(FILE_FIELDS.iter().filter_map(|name| members.remove_entry(*name)));
     let sent = inputs.take_sent_files();
     let project = sent.projects.first().cloned();
-    let setup =
-        Digest::of(json!([members, project.as_deref().map(Path::to_string_lossy)]).to_string().as_bytes()).0;
+    // A running process catches up only with local files, so another version of a data set needs a new one.
+    let versions = Vec::from_iter(data.values().map(|version| &version.digest));
+    let setup = json!([members, project.as_deref().map(Path::to_string_lossy), versions]);
+    let setup = Digest::of(setup.to_string().as_bytes()).0;
+    let unnumbered = data.iter().filter(|(name, _)| name.version.is_none());
+    let latest_data =
+        Map::from_iter(unnumbered.map(|(name, version)| (name.name.clone(), version.version.into())));
     let mut snapshot = Snapshot { begun, sent, files: vec![], directories: vec![], absent: vec![], setup };
     reads::add(&mut snapshot, &inputs, &built, &here);
     snapshot.write(&request.snapshot)?;
@@ -109,6 +114,7 @@ pub fn prepare(request: &Request, host: Host, reporter: &dyn Reporter) -> Result
     Ok(json!({
         "members": members,
         "files": files,
+        "latest_data": latest_data,
         "hints": Vec::from_iter(fields(&task).keys().filter(|name| !kept.contains_key(*name))),
         "changes_bytes": changes_bytes,
         "project": project.as_deref().map(crate::paths::written),

@@ -120,7 +120,8 @@ impl FlaggedTask {
     fn own_project(&self) -> Option<Cow<'_, ProjectDefaults>> {
         let mut own = self.keys(&[]).ok()?;
         own.extend(self.paths("project").map(|path| ("project".to_owned(), path.to_string_lossy().into())));
-        let may_take_work_tree = !self.is_declared && self.paths("inputs").next().is_none();
+        let may_take_work_tree =
+            !self.is_declared && self.paths("inputs").all(|path| data_input(path).is_some());
         let defaults = self.defaults.as_ref()?.for_task(may_take_work_tree, &own)?;
         defaults.gives_project(&own).then_some(defaults)
     }
@@ -251,7 +252,7 @@ impl FlaggedTask {
         let mut by_name: BTreeMap<PathBuf, &Path> = BTreeMap::new();
         for path in self.paths("inputs") {
             let has_placeholder = !self.grid.is_empty() && path.to_string_lossy().contains('{');
-            if Location::of(path)?.is_some() || has_placeholder {
+            if Location::of(path)?.is_some() || has_placeholder || data_input(path).is_some() {
                 continue;
             }
             Inputs::must_exist(path)?;
@@ -391,8 +392,20 @@ fn utf8(path: &Path) -> Result<&str, Error> {
     path.to_str().ok_or_else(|| Error::usage(format!("the path {} is not UTF-8 text", path.display())))
 }
 
+/// The input of a task file for `--in data:NAME` and `--in data:NAME=PATH`.
+fn data_input(value: &Path) -> Option<Json> {
+    let value = value.to_str().filter(|value| value.starts_with(grey_request::DATA_PREFIX))?;
+    Some(match value.split_once('=') {
+        Some((name, place)) => json!({ "path": name, "to": place }),
+        None => json!({ "path": value }),
+    })
+}
+
 /// The input of a task file for `--in`, which keeps only the last name of a path.
 fn input(path: &Path) -> Result<Json, Error> {
+    if let Some(data) = data_input(path) {
+        return Ok(data);
+    }
     if Location::of(path)?.is_some() || path.file_name() == Some(path.as_os_str()) {
         return Ok(json!({ "path": utf8(path)? }));
     }

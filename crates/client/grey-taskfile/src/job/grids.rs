@@ -10,6 +10,7 @@ use super::builder::{EARLIER_JOB, Prepared};
 use super::items::roots;
 
 struct Signer<'a> {
+    prepared: &'a Prepared,
     /// The digest of the task file. It has the grid, so it changes with it, and is no input that counts.
     file: Option<Digest>,
     stages: BTreeMap<&'a str, Vec<&'a TaskRequest>>,
@@ -57,7 +58,14 @@ impl<'a> Signer<'a> {
         let directories = Vec::from_iter(task.directories.iter().map(|one| (&one.path, &one.digest)));
         let program =
             json!([task.command, task.env, task.workdir, task.columns, task.image, task.trees, task.mounts]);
-        Some(json!([program, inputs, directories, task.stdin, task.outputs, sources]))
+        let mut parts = vec![json!([program, inputs, directories, task.stdin, task.outputs, sources])];
+        for data in &self.prepared.data {
+            if self.prepared.request.tasks.get(data.task).is_some_and(|other| core::ptr::eq(other, task)) {
+                // Only a version with a number is known to be the same next time.
+                parts.push(json!([data.name.name, data.name.version?, data.place]));
+            }
+        }
+        if parts.len() == 1 { parts.pop() } else { Some(json!(parts)) }
     }
 }
 
@@ -69,7 +77,7 @@ pub(super) fn sign(prepared: &mut Prepared) {
     let name_of = |task: &'_ TaskRequest| task.name.clone().unwrap_or_default();
     let file =
         prepared.file.as_ref().and_then(|path| std::fs::read(path).ok()).map(|bytes| Digest::of(&bytes));
-    let mut signer = Signer { file, stages: BTreeMap::new(), known: BTreeMap::new() };
+    let mut signer = Signer { prepared, file, stages: BTreeMap::new(), known: BTreeMap::new() };
     for task in &prepared.request.tasks {
         signer.stages.entry(task.name.as_deref().unwrap_or_default()).or_default().push(task);
     }

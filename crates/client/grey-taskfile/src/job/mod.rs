@@ -34,7 +34,7 @@ mod tests;
 #[cfg(test)]
 mod version_tests;
 
-pub use builder::{Context, EARLIER_JOB, Kind, Prepared, ScheduleSettings, TaskFacts};
+pub use builder::{Context, DataInput, EARLIER_JOB, Kind, Prepared, ScheduleSettings, TaskFacts};
 pub use call::CallOptions;
 pub use description::Description;
 pub use file::{MAX_FILE_BYTES, PipedFile, of_other_system, read, read_in, read_piped, read_text};

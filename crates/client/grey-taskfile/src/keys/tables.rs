@@ -127,6 +127,11 @@ pub static PROJECT: Table = Table {
     fields: &[&[
         field("version", "Always 2.", Shape::Whole(2, NEWEST_VERSION)),
         field("like_shell", "Whether commands behave as in a shell. On by default.", Shape::Flag),
+        field(
+            "data",
+            "The data sets that every task gets, by their paths in the project: `NAME` or `NAME@3`.",
+            Shape::Map(&RELATIVE, &TEXT_SHAPE, limits::INPUT_DIRECTORIES - 1),
+        ),
         field("defaults", "Defaults for all tasks.", Shape::Table(&DEFAULTS)),
     ]],
     required: &[],
@@ -241,7 +246,7 @@ pub static TASK: Table = Table {
             )
             .flag(flag("in", "PATH", FILES).form(Form::Path).help(
                 "File, directory or s3:// object to copy into the task's working directory, where a/b \
-                 becomes b",
+                 becomes b; or a data set, as data:NAME, data:NAME@3 or data:NAME=PATH",
             )),
             field(
                 "project_files",
@@ -308,7 +313,8 @@ static INPUT: Table = Table {
         field(
             "path",
             "A file or directory beside the task file, or objects: `s3://bucket/key`, `s3://bucket/prefix/`. It can \
-             have wildcards, and placeholders such as `{}` or `{column}` for each task's own files.",
+             have wildcards, and placeholders such as `{}` or `{column}` for each task's own files. \
+             `data:NAME` and `data:NAME@3` name a data set.",
             Shape::Text(&ANY),
         ),
         field(

@@ -2,6 +2,7 @@
 //! with other people's repositories, and applies without being named, so it can set only what concerns the project itself.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use grey_document::problems::shown;
@@ -11,6 +12,7 @@ use grey_files::PERSONAL_FILE;
 use grey_inputs::{Error, Inputs, read_bounded};
 use grey_io::text;
 use grey_request::image::ImageName;
+use grey_request::{DATA_PREFIX, DataName};
 use serde_json::Value as Json;
 
 use super::environment::ENVIRONMENT_KEYS;
@@ -78,6 +80,8 @@ pub struct ProjectDefaults {
     /// The file; `None` for a work tree without one.
     bytes: Option<Vec<u8>>,
     pub(crate) is_like_shell: bool,
+    /// By their paths from the top of the project.
+    data: BTreeMap<String, DataName>,
 }
 
 impl ProjectDefaults {
@@ -89,6 +93,34 @@ impl ProjectDefaults {
     /// The real path of the project.
     pub fn root(&self) -> &Path {
         &self.root
+    }
+
+    /// The data sets that its tasks get, by their paths from its top.
+    pub fn data(&self) -> &BTreeMap<String, DataName> {
+        &self.data
+    }
+
+    /// The local path for a copy of one of its data sets.
+    ///
+    /// # Errors
+    /// The path leads into `.git` or through a symlink. A cloned project must not choose such a place for its user.
+    pub fn path_of(&self, place: &str) -> Result<PathBuf, Error> {
+        let mut path = if self.top == "." && self.start == Path::new(".") {
+            PathBuf::new()
+        } else {
+            self.start.join(&self.top)
+        };
+        for name in place.split('/') {
+            path.push(name);
+            if name.eq_ignore_ascii_case(".git") || path.is_symlink() {
+                let error =
+                    Error::usage(format!("{DEFAULTS_FILE} puts a data set behind {}", path.display()));
+                return Err(
+                    error.hint("name the path yourself if you want it there: grey data get NAME PATH")
+                );
+            }
+        }
+        Ok(path)
     }
 
     /// Whether the project has a `grey-project.toml`.
@@ -115,6 +147,7 @@ impl ProjectDefaults {
             options: Options::new(),
             bytes: None,
             is_like_shell: true,
+            data: BTreeMap::new(),
         };
         // Windows resolves `..` before it follows symlinks.
         if !defaults.is_root(&start.join(&defaults.top)) {
@@ -192,7 +225,7 @@ impl ProjectDefaults {
         if let Value::Table(entries) = &mut document.value {
             for (key, _) in entries.extract_if(.., |(key, _)| PROJECT.field(&key.name).is_none()) {
                 let message = format!(
-                    "this file has only `version`, `like_shell` and `[defaults]`, so `{}` belongs below `[defaults]`, or needs a flag \
+                    "this file has only `version`, `like_shell`, `data` and `[defaults]`, so `{}` belongs below `[defaults]`, or needs a flag \
                      or a task file",
                     shown(&key.name)
                 );
@@ -216,6 +249,15 @@ impl ProjectDefaults {
                         "the defaults of a project {what}; use {flag}a task file instead, or your own {PERSONAL_FILE}"
                     );
                     reader.problems.note(&["defaults".into(), key.as_str().into()], message);
+                }
+            }
+        }
+        for (place, name) in read.get("data").and_then(Json::as_object).into_iter().flatten() {
+            let name = name.as_str().unwrap_or_default();
+            match name.strip_prefix(DATA_PREFIX).unwrap_or(name).parse::<DataName>() {
+                Ok(name) => drop(self.data.insert(place.clone(), name)),
+                Err(error) => {
+                    reader.problems.note(&["data".into(), place.as_str().into()], error.to_string())
                 }
             }
         }

@@ -4,6 +4,7 @@ mod chain;
 mod clone;
 mod commit;
 mod companions;
+mod data;
 mod disclosure;
 mod images;
 mod metrics;
@@ -19,6 +20,7 @@ mod task_file;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+pub use data::NamedCopy;
 use grey_api::comparison::Table;
 use grey_client::environment::{Environments, directory_of, find_defaults};
 use grey_client::error::Error;
@@ -40,6 +42,8 @@ pub struct Comparisons<'a> {
     /// The commit that has the task file and its inputs. Without one, they are read as they lie here.
     pub commit: Option<&'a str>,
     pub results: Option<&'a Path>,
+    /// The copies of data sets that are not at their paths in the project.
+    pub data: &'a [NamedCopy],
     /// The real paths of the bundle and of the root file, which may lie among the inputs or the results.
     pub evidence: Vec<PathBuf>,
     pub quorum: Option<u32>,
@@ -116,11 +120,15 @@ pub fn verify(
         },
         None => error,
     };
-    let compared = compared.transpose().map_err(renamed)?;
+    let mut compared = compared.transpose().map_err(renamed)?;
+    let mut data = compared.as_mut().map(|compared| core::mem::take(&mut compared.data)).unwrap_or_default();
+    reporter.during_blocking("hashing the data sets", || {
+        data::check(&mut data, given.data, checkout.as_ref(), &chain, &mut findings)
+    })?;
     images.finish(&mut findings);
     let mut named_metrics = BTreeSet::new();
     let (matched, inputs) = match given.task_file.zip(compared) {
-        Some((path, Compared { matched, inputs, metrics })) => {
+        Some((path, Compared { matched, inputs, metrics, .. })) => {
             named_metrics = metrics;
             matched.end(path, &mut findings);
             (matched, Some(inputs))
@@ -173,6 +181,7 @@ pub fn verify(
         "commit": commit,
         "environments": matched.environments,
         "metrics": table.records(),
+        "data": data,
         "steps": Vec::from_iter(steps.iter().filter(|step| !step.is_build)),
     });
     let text = format!(
@@ -203,7 +212,10 @@ fn count_converted(signed: &results::Signed<'_>, inputs: Option<&Inputs>, findin
 }
 
 fn is_known_attachment(name: &str) -> bool {
-    name == UNSUCCESSFUL_ATTACHMENT || commit::is_attachment(name) || images::is_attachment(name)
+    name == UNSUCCESSFUL_ATTACHMENT
+        || commit::is_attachment(name)
+        || images::is_attachment(name)
+        || data::is_attachment(name)
 }
 
 fn strictness(given: &Comparisons<'_>, chain: &chain::Chain) -> Strictness {
@@ -244,6 +256,7 @@ struct Compared {
     inputs: Inputs,
     /// The patterns of the files that it names as metrics.
     metrics: BTreeSet<String>,
+    data: Vec<data::Signed>,
 }
 
 fn compare(
@@ -299,12 +312,13 @@ fn compare_files(
         let mut prepared = reporter.during_blocking("hashing the inputs", read)?;
         let environments = Environments::of_files(&prepared)?;
         environments.stand_in(&mut prepared.request);
+        let data = data::stand_in(&mut prepared, chain, findings);
         // The flag wins, as it does at a submission.
         prepared.request.tenant.take_if(|_| given.requirements.tenant.is_some());
         let files = task_file::Files::new(chain, &prepared.inputs, images, &evidence);
         let wanted = task_file::Wanted { environments: &environments, documents: &images.documents() };
         let matched = task_file::compare(name, prepared.request, rules, files, &wanted, findings)?;
-        Ok(Compared { matched, inputs: prepared.inputs, metrics: prepared.metrics })
+        Ok(Compared { matched, inputs: prepared.inputs, metrics: prepared.metrics, data })
     })?;
     if rules == Rules::Released {
         // The short form of a verdict leaves out what was not checked.

@@ -76,6 +76,8 @@ declare_commands! {
         PruneInputs = 139, since MAINTENANCE_LEVEL => prune_inputs;
         SetPublicQueue = 141, since LAB_LEVEL => set_public_queue;
         SetOwnership = 142, since LAB_LEVEL => set_ownership;
+        AddData(Box) = 143, since DATA_LEVEL => add_data;
+        DeleteData = 144, since DATA_LEVEL => delete_data;
     }
     unaudited {
         Bootstrap = 1, since OLDEST_FEATURE_LEVEL => bootstrap;

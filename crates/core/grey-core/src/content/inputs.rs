@@ -33,7 +33,7 @@ pub(crate) struct InputRow {
     pub(super) size_bytes: u64,
     /// Wall clock of its last upload or renewal, or of the last end of a job that named it.
     pub(crate) used_ms: u64,
-    /// Live jobs and schedules that name it.
+    /// Live jobs, schedules and versions of data sets that name it.
     live: u64,
     /// Ended jobs that name it, without deleted ones.
     ended: u64,
@@ -189,6 +189,12 @@ impl JobInputs {
         inputs
     }
 
+    /// The blobs of a data set, and the size of its further ones.
+    pub(super) fn of_blobs(blobs: &[BlobReference], unnamed_bytes: u64) -> JobInputs {
+        let sizes = blobs.iter().map(|blob| (blob.digest, blob.size_bytes)).collect();
+        JobInputs { sizes, unnamed_bytes }
+    }
+
     /// The inputs of a job that was accepted.
     pub fn of_job<'a>(specs: impl Iterator<Item = &'a TaskSpec>, flow: Option<&Flow>) -> JobInputs {
         JobInputs::of(specs, flow.iter().flat_map(|flow| &flow.stages).filter_map(|stage| stage.items))
@@ -223,7 +229,7 @@ impl State {
         self.inputs.contains_key(&(tenant, digest))
     }
 
-    /// Whether a live job or a schedule of a tenant names this blob.
+    /// Whether a live job, a schedule or a data set of a tenant names this blob.
     pub fn is_input_in_use(&self, tenant: TenantId, digest: Digest) -> bool {
         self.inputs.get(&(tenant, digest)).is_some_and(|row| row.live > 0)
     }

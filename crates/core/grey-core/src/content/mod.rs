@@ -1,6 +1,7 @@
 //! Stored content: its charges, retention and deletion.
 
 mod charges;
+mod data_sets;
 mod discarded;
 mod folded;
 mod inputs;
@@ -10,6 +11,7 @@ mod rows;
 mod uploads;
 
 pub use charges::*;
+pub use data_sets::*;
 pub use discarded::*;
 pub(crate) use folded::DeletedBlock;
 pub use inputs::*;

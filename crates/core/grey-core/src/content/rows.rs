@@ -357,9 +357,10 @@ impl State {
         }
         let of_schedules = self.schedules.iter();
         let of_schedules = of_schedules.map(|((tenant, _), schedule)| (*tenant, schedule.stored));
-        for (tenant, stored) in
-            self.expiring.iter().map(|(key, stored)| (key.tenant(), *stored)).chain(of_schedules)
-        {
+        let of_data =
+            self.data_versions.iter().map(|((tenant, ..), version)| (*tenant, version.own_charge()));
+        let of_ended = self.expiring.iter().map(|(key, stored)| (key.tenant(), *stored));
+        for (tenant, stored) in of_ended.chain(of_schedules).chain(of_data) {
             let sum = sums.entry(tenant).or_default();
             *sum = sum.plus(stored);
         }

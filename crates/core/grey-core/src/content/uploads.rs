@@ -153,7 +153,7 @@ impl State {
     }
 
     /// Refuses `needed` more bytes unless they fit. The refusal has a time if a short wait can make room.
-    fn check_upload(&self, tenant: TenantId, needed: u64, wall_ms: u64) -> Result<(), Rejection> {
+    pub fn check_upload(&self, tenant: TenantId, needed: u64, wall_ms: u64) -> Result<(), Rejection> {
         let Some(usage) = self.storage_usage(tenant).filter(|_| needed > 0) else { return Ok(()) };
         let (quota, limit) = (usage.limited.name(), usage.limit);
         // Without this, a tenant that uploads and deletes in turn would fill the disks.

@@ -182,6 +182,12 @@ pub enum Answer {
         /// Tasks of the target that had ended before.
         already_ended: u64,
     },
+    /// The latest version of a data set has the files of the command.
+    DataAdded {
+        version: u32,
+        /// False if it had them before.
+        is_new: bool,
+    },
 }
 
 impl Answer {

@@ -56,5 +56,8 @@ pub const COMMAND_LEVEL: u16 = OPEN_LEVEL;
 /// Introduces the use of GPUs by ended attempts.
 pub const GPU_USE_LEVEL: u16 = OPEN_LEVEL;
 
+/// Introduces data sets.
+pub const DATA_LEVEL: u16 = OPEN_LEVEL;
+
 /// Introduces separated tasks, network rules below the isolation level `full`, and the people who own work.
 pub const SAFETY_LEVEL: u16 = OPEN_LEVEL;

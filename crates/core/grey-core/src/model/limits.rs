@@ -229,6 +229,30 @@ pub const INPUTS: usize = 1 << 20;
 /// Blobs of its directories and lists of items that a job names by digest.
 pub const LISTED_BLOBS: usize = 4_096;
 
+/// Bytes of the name of a data set.
+pub const DATA_NAME_BYTES: usize = 100;
+
+/// Bytes of the job, the stage and the path from which a data set comes.
+pub const DATA_SOURCE_BYTES: usize = 512;
+
+/// Versions of all data sets of a tenant.
+pub const TENANT_DATA_VERSIONS: usize = 10_000;
+
+/// The same for all tenants together.
+pub const ALL_DATA_VERSIONS: usize = 200_000;
+
+/// Blobs of a version of a data set that count once for its tenant. The version is charged for further ones by itself.
+pub const DATA_BLOBS: usize = 32_768;
+
+/// The same for all versions of a tenant together.
+pub const TENANT_DATA_BLOBS: usize = 1 << 20;
+
+/// The same for all tenants together.
+pub const ALL_DATA_BLOBS: usize = 1 << 22;
+
+/// Names of a tenant's data sets whose deleted versions are remembered. Beyond that, new versions skip some numbers.
+pub const DELETED_DATA_NAMES: usize = 1_000;
+
 /// Layers of an image that are blobs of their own.
 pub const IMAGE_LAYERS: usize = 256;
 

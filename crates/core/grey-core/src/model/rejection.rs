@@ -194,6 +194,9 @@ pub enum Rejection {
         /// The broken invariant.
         what: String,
     },
+    /// The tenant has no such data set, or no such version of it.
+    #[error("the tenant has no data set `{0}`")]
+    UnknownData(String),
 }
 
 fn in_use_text(job: JobId, by: JobId) -> String {

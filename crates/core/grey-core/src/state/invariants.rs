@@ -27,6 +27,7 @@ impl State {
         self.check_queue_quotas()?;
         self.check_resource_quotas()?;
         self.check_storage()?;
+        self.check_data_sets()?;
         self.check_verifications()?;
         self.check_secrets()?;
         self.check_secret_envs()?;

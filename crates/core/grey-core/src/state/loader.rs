@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use super::{META_TABLE, State, TABLES};
 use crate::cluster::OtherDraft;
+use crate::content::{DataKey, DataVersion};
 use crate::jobs::{KeptSpec, SavedState};
 use crate::model::{Flow, NEWEST_FEATURE_LEVEL, TaskSpec, decode_whole};
 use crate::schedules::Schedule;
+use crate::table::RowKey;
 
 /// The reason why rows are not a valid state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -46,13 +48,14 @@ impl State {
     }
 }
 
-/// A row of a live job or a schedule that can refer to blobs.
+/// A row of a live job, a schedule or a data set that can refer to blobs.
 #[derive(Debug, Clone)]
 pub enum WorkRow {
     Spec(Arc<TaskSpec>),
     Flow(Arc<Flow>),
     Schedule(Arc<Schedule>),
     SavedState(SavedState),
+    Data(DataKey, Arc<DataVersion>),
 }
 
 impl WorkRow {
@@ -66,6 +69,9 @@ impl WorkRow {
             table if table == TABLES.flows => decode_whole(value).map(WorkRow::Flow),
             table if table == TABLES.schedules => decode_whole(value).map(WorkRow::Schedule),
             table if table == TABLES.saved_states => decode_whole(value).map(WorkRow::SavedState),
+            table if table == TABLES.data_versions => {
+                Some(WorkRow::Data(DataKey::read(row.get(1..)?)?, decode_whole(value)?))
+            }
             _ => None,
         }
     }

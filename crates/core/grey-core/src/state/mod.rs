@@ -25,8 +25,8 @@ pub use transaction::*;
 use crate::billing::{MeteredDay, PriceLists, TenantDay};
 use crate::cluster::{DateRow, Drafts, Meta};
 use crate::content::{
-    DeletedContent, DiscardedByTime, InputIndex, InputKey, InputRow, ReservedUploads, StorageExpiry,
-    StoredBytes, UploadReservation, UploadSums,
+    DataIndex, DataKey, DataVersion, DeletedContent, DiscardedByTime, InputIndex, InputKey, InputRow,
+    ReservedUploads, StorageExpiry, StoredBytes, UploadReservation, UploadSums,
 };
 use crate::fair_share::{JobService, PoolFloors, PoolServices, Running, TenantService, Waiting};
 use crate::jobs::{
@@ -176,6 +176,9 @@ declare::declare_state! {
         /// Whether only its owner may change a job of a tenant. Number 0 is the cluster.
         ownership: Table<TenantId, bool> = 105;
         token_persons: KeyedTable<Digest, TokenPerson> = 106;
+        data_versions: KeyedTable<DataKey, Arc<DataVersion>, DataIndex> = 107;
+        /// The highest number that each data set had when a version of it was last deleted.
+        deleted_data: KeyedTable<KeyId, u32> = 108;
     }
     indexes {
         ready: BTreeMap<TenantId, Waiting>;

@@ -1,5 +1,6 @@
 //! Stored content: charges, quotas, retention and deletion.
 
+mod data_sets;
 mod uploads;
 
 use grey_core::{

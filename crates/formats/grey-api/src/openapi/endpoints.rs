@@ -369,6 +369,19 @@ endpoints! {
     remove_secret(name: &str, secret: &str) = delete "/v1/tenants/{name}/secrets/{secret}",
         ChangeTokens, gives SecretStatus,
         "Remove a secret";
+    list_data_sets() = get "/v1/data", ReadWork, query Tenant, gives DataList,
+        "List the latest version of each data set of a tenant";
+    add_data_version() = post "/v1/data",
+        ChangeWork, query Tenant, takes DataRequest, gives DataAdded, repeat Always,
+        "Store files as the next version of a data set, unless its latest version has them";
+    get_data_version(data: &str) = get "/v1/data/{data}", ReadWork, query Tenant, gives DataVersion,
+        "Get a version of a data set, by default the latest one";
+    list_data_versions(data: &str) = get "/v1/data/{data}/versions", ReadWork, query Tenant, gives DataList,
+        "List the versions of a data set";
+    get_data_files(data: &str) = get "/v1/data/{data}/files", ReadCache, query Tenant, gives "application/x-tar",
+        "Read the files of a version of a data set, as a tar archive";
+    delete_data(data: &str) = delete "/v1/data/{data}", ChangeWork, query Tenant, gives DataList,
+        "Delete one version of a data set, or without a number all of them. Jobs and schedules keep their files";
     list_schedules() = get "/v1/schedules", ReadWork, query Tenant, gives ScheduleList,
         "List the schedules of a tenant";
     set_schedule() = post "/v1/schedules", ChangeWork, takes ScheduleRequest, gives ScheduleStatus,

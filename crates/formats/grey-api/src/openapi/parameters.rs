@@ -34,6 +34,10 @@ pub(crate) fn in_path(path: &str, name: &str) -> (&'static str, Value) {
         ("name", Some("tenants")) => ("the tenant", json!({ "type": "string" })),
         ("digest", _) => ("a SHA-256 digest", text("^[0-9a-f]{64}$")),
         ("schedule", _) => ("the schedule", text("^[A-Za-z0-9][A-Za-z0-9_.-]{0,127}$")),
+        ("data", _) => (
+            "the data set, such as mnist, or one of its versions, such as mnist@3",
+            text("^[A-Za-z0-9][A-Za-z0-9_.-]{0,99}(@[1-9][0-9]*)?$"),
+        ),
         ("partition", _) => ("the partition", text("^[A-Za-z0-9][A-Za-z0-9_.-]{0,127}$")),
         ("secret", _) => ("the secret", text("^[A-Za-z_][A-Za-z0-9_.-]{0,127}$")),
         ("number", _) => ("position of the file among the result's files, from 0", number(0, None)),

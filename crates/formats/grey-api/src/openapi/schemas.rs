@@ -28,6 +28,7 @@ use crate::types::cluster::scaling::{
 use crate::types::cluster::servers::{CopyStatus, ReplicationStatus, ServerStatus};
 use crate::types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
 use crate::types::cluster::{ClusterStatus, DeviceStatus, WorkerStatus};
+use crate::types::data::{DataAdded, DataList, DataRequest, DataVersion};
 use crate::types::directories::OutputBlobs;
 use crate::types::disconnect::{DisconnectSetting, DisconnectedAttempt};
 use crate::types::ended::{EndedTask, EndedTasks, EndedTasksRequest, SmallContent, WaitingTasks};
@@ -240,6 +241,10 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     IssuingKeyCertified,
     IssuingKeyStatus,
     BackupStatus,
+    DataAdded,
+    DataList,
+    DataRequest,
+    DataVersion,
     SecretList,
     SecretRequest,
     SecretStatus,

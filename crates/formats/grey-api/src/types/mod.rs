@@ -5,6 +5,7 @@ pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod blobs;
 pub(crate) mod cluster;
+pub(crate) mod data;
 pub(crate) mod directories;
 pub(crate) mod disconnect;
 pub(crate) mod ended;

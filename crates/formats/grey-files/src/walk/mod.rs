@@ -19,6 +19,7 @@ use crate::selection::{
 };
 
 const RESULTS: &str = "the directory of --results";
+const REPLACED: &str = "a data set takes its place";
 
 /// The kind of a local directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +49,8 @@ pub struct Walk {
     pub holds_back_secrets: bool,
     /// Whether a directory that Git ignores is sent empty, because a command may expect it.
     pub keeps_ignored_directories: bool,
+    /// The paths at which a task gets other files. They are left out unread, and so are the directories that only lead to them.
+    pub replaced: Vec<Vec<u8>>,
     pub decided: Decided,
 }
 
@@ -133,6 +136,12 @@ impl Walk {
         visit: Visit<'_, E>,
     ) -> Result<Report, E> {
         self.run_with(top, purpose, |name| std::env::var_os(name), visit)
+    }
+
+    fn leads_to_replaced(&self, directory: &[u8]) -> bool {
+        self.replaced
+            .iter()
+            .any(|path| path.strip_prefix(directory).is_some_and(|rest| rest.starts_with(b"/")))
     }
 
     fn run_with<E: From<FilesError>>(
@@ -255,6 +264,8 @@ impl<E: From<FilesError>> Walker<'_, E> {
                 self.leave_out(candidate, kind.is_dir(), Reason::Other("Git's own files"));
             } else if self.rules.is_some() && candidate.name == PERSONAL_FILE.as_bytes() {
                 self.leave_out(candidate, kind.is_dir(), Reason::Other("your own defaults"));
+            } else if self.settings.replaced.contains(&candidate.path) {
+                self.leave_out(candidate, kind.is_dir(), Reason::Other(REPLACED));
             } else if kind.is_dir() {
                 let standing = match scope.standing_of(&candidate.name, true) {
                     Standing::Ignored(_) if scope.tracks(&candidate.name, true) => Standing::Shown,
@@ -327,12 +338,19 @@ impl<E: From<FilesError>> Walker<'_, E> {
             (Standing::Shown, _) if has_results => Some(Reason::Other(RESULTS)),
             _ => None,
         };
+        let prefix = [&candidate.path, &b"/"[..]].concat();
+        // A clone may lack such a directory, and must send the same. Its other entries are judged one by one.
+        if target.is_none() && self.settings.leads_to_replaced(&candidate.path) {
+            self.waiting.push(entry);
+            self.directory(&directory, &prefix, &scope)?;
+            self.waiting.pop();
+            return Ok(());
+        }
         match reason {
             Some(_) => self.waiting.push(entry),
             None => self.send(entry)?,
         }
         if !is_ignored || scope.has_tracked() || scope.may_include() {
-            let prefix = [&candidate.path, &b"/"[..]].concat();
             if target.is_none() {
                 self.directory(&directory, &prefix, &scope)?;
             } else if let files @ 1.. = self.root(Root { local: directory.clone(), prefix }, &scope)?
@@ -351,7 +369,7 @@ impl<E: From<FilesError>> Walker<'_, E> {
                 self.report.left_out.truncate(left_out);
                 // An entry within another ignored directory would make that one count as sent.
                 if self.settings.keeps_ignored_directories
-                    && self.waiting.is_empty()
+                    && self.waiting.iter().all(|above| self.settings.leads_to_replaced(&above.path))
                     && target.is_none()
                     && matches!(reason, Reason::Rule(_))
                     && !has_needless_name(&candidate.path)

@@ -24,13 +24,16 @@ pub struct Losses {
     /// The lists that name one of these files.
     pub lists: BTreeSet<Digest>,
     pub jobs: BTreeSet<JobId>,
+    /// The versions of data sets that need them, for people.
+    pub data_sets: BTreeSet<String>,
 }
 
 impl Losses {
     /// The detail of the condition `files_lost`.
     pub fn detail(&self) -> Option<String> {
-        let named = Vec::from_iter(self.jobs.iter().take(JOBS_NAMED).map(JobId::to_string));
-        let users = match self.jobs.len().saturating_sub(JOBS_NAMED) {
+        let all = self.data_sets.iter().cloned().chain(self.jobs.iter().map(JobId::to_string));
+        let named = Vec::from_iter(all.take(JOBS_NAMED));
+        let users = match (self.data_sets.len() + self.jobs.len()).saturating_sub(JOBS_NAMED) {
             _ if named.is_empty() => "a schedule".to_owned(),
             0 => named.join(", "),
             more => format!("{} and {more} more", named.join(", ")),
@@ -112,5 +115,7 @@ mod tests {
         losses.files.insert(Digest::ZERO);
         losses.jobs.extend((1..=22).map(JobId));
         assert!(losses.detail().unwrap().ends_with("j19, j20 and 2 more"));
+        losses.data_sets.insert("the data set mnist@2 of lab".to_owned());
+        assert!(losses.detail().unwrap().contains("needed by the data set mnist@2 of lab, j1, "));
     }
 }

@@ -10,7 +10,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use grey_api::batch::{self, BatchError};
 use grey_api::{BlobParts, ErrorCode, Problem};
-use grey_core::{Content, TaskId};
+use grey_core::{Content, DirectoryReference, TaskId};
 use grey_node::blobs::directories;
 use grey_node::spawn::spawn_blocking;
 use grey_server::node::{Node, StoredWork};
@@ -61,6 +61,15 @@ pub(crate) async fn archive(
     if has_expired(&node.stored, &facts, Class::Results) {
         return Err(Refusal(node.stored.retention.not_retained(what, Class::Results)));
     }
+    directory_archive(&node, directory, &what).await
+}
+
+/// A response with the files of a directory as a tar archive. `what` names it in an error.
+pub(crate) async fn directory_archive(
+    node: &Node,
+    directory: &DirectoryReference,
+    what: &str,
+) -> Result<Response, Refusal> {
     let index = directories::index(&node.stored.blobs, directory).await;
     let index = index
         .map_err(|error| Problem::new(ErrorCode::Internal, format!("{what} cannot be read: {error}")))?;

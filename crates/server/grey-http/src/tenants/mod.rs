@@ -1,6 +1,7 @@
 //! Tenants.
 
 pub(crate) mod capacity;
+pub(crate) mod data;
 pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod people;

@@ -35,7 +35,11 @@ use crate::reply::{Refusal, json, parse, whole};
 const DUE_TIMES_SHOWN: usize = 5;
 
 /// The tenant of a request: that of the token, or the named one.
-fn tenant_of(live: &LiveState, principal: &Principal, query: &Parameters) -> Result<TenantId, Refusal> {
+pub(super) fn tenant_of(
+    live: &LiveState,
+    principal: &Principal,
+    query: &Parameters,
+) -> Result<TenantId, Refusal> {
     let (membership, named) = (live.membership(), query.get("tenant").map(String::as_str));
     let named = match principal.scope() {
         Scope::All => Some(named.unwrap_or(DEFAULT_TENANT)),

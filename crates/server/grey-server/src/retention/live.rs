@@ -37,7 +37,7 @@ struct Part {
     next: Option<JobId>,
 }
 
-/// The blobs and the tasks of earlier jobs that live jobs and schedules need.
+/// The blobs and the tasks of earlier jobs that live jobs, schedules and data sets need.
 #[derive(Debug, Default)]
 pub(crate) struct Needed {
     /// Inputs, and lists of items.
@@ -50,7 +50,7 @@ pub(crate) struct Needed {
     pub(crate) oldest_started_ms: Option<u64>,
     /// The tasks of live jobs, ascending.
     pub(crate) live: Vec<TaskRange>,
-    /// The rows that all this comes from, each with its job unless it is a schedule.
+    /// The rows that all this comes from, each with its job unless it is a schedule or a data set.
     pub(super) rows: Vec<(Option<JobId>, WorkRow)>,
 }
 
@@ -77,6 +77,10 @@ impl Needed {
                 let job = schedule.definition.submission().ok_or("a schedule does not decode")?;
                 job.groups.iter().for_each(|group| self.add_spec(&group.spec));
                 job.flow.stages.iter().for_each(|stage| self.add_items(stage.items));
+            }
+            WorkRow::Data(_, version) => {
+                self.blobs.insert(version.content.directory.index.digest);
+                self.lists.insert(version.content.directory.index.digest);
             }
         }
         Ok(())
@@ -186,6 +190,7 @@ impl LiveReferences {
                 Some(next) => from = next,
                 None => {
                     self.add_schedules(&mut needed)?;
+                    self.add_data_sets(&mut needed)?;
                     self.catch_up(index)?;
                     return Ok(needed);
                 }
@@ -215,6 +220,24 @@ impl LiveReferences {
                 _ => return Ok(()),
             }
         }
+    }
+
+    fn add_data_sets(&self, needed: &mut Needed) -> Result<(), Stop> {
+        let mut next = Some((TenantId(0), String::new(), 0));
+        while let Some(first) = next {
+            let ((page, after), _) = self.read(move |state| {
+                let mut versions = state.data_from(first);
+                let page =
+                    versions.by_ref().take(STEP).map(|(key, row)| WorkRow::Data(key.clone(), row.clone()));
+                (Vec::from_iter(page), versions.next().map(|(key, _)| key.clone()))
+            })?;
+            for row in page {
+                needed.add(&row).map_err(Stop::Failed)?;
+                needed.rows.push((None, row));
+            }
+            next = after;
+        }
+        Ok(())
     }
 
     /// The deleted blobs that no tenant has any more, each with the time of its deletion.

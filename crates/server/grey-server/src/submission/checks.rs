@@ -14,7 +14,7 @@ use grey_request::{placed, rejected};
 
 use super::local_worker::{Unplaceable, unplaceable_notes};
 use super::{claims, outputs, webhook};
-use crate::auth::Scope;
+use crate::auth::{Scope, Submitter};
 use crate::node::{LiveState, Node, StoredWork};
 use crate::problems::content_refused;
 use crate::retention::Class;
@@ -60,7 +60,7 @@ pub async fn must_have_workers(
 }
 
 /// Blobs that are looked up at the same time, which can take a request to another server or to the bucket.
-const CONCURRENT_CHECKS: usize = 16;
+pub(crate) const CONCURRENT_CHECKS: usize = 16;
 
 /// The findings about a valid submission.
 pub struct Validated {
@@ -170,44 +170,15 @@ async fn check_item_lists(
             let is_layer = group.spec.index_of_parts() == Some(index);
             let name = if is_layer { "environment_layers" } else { "directories" };
             let field = format!("tasks[{}].{name}", at(number));
-            if index.size_bytes > MAX_INDEX_BYTES {
-                let problem =
-                    Problem::new(ErrorCode::OutOfBounds, format!("`{field}` has an index that is too large"));
-                return Err(problem.field(field).limit(MAX_INDEX_BYTES));
-            }
-            lists.push((field, index, UsedLines::Parts(core::iter::once(0..u32::MAX).collect())));
+            let lines = lines_of_index(&field, index)?;
+            lists.push((field, index, lines));
         }
     }
     for (field, list, used) in lists {
-        check_blob(stored, scope, &field, &list.digest, list.size_bytes, again).await?;
-        stored.blobs.ensure(&list.digest).await.map_err(content_refused)?;
-        let problem = match item_lists::check(&stored.blobs.local, list, used).await {
-            Ok(files) => match first_unsent(stored, scope, &files, again).await? {
-                None => {
-                    let new = files.iter().filter(|(_, file)| !listed.contains_key(&file.digest));
-                    grey_node::memory::take(new.count() * item_lists::FILE_BYTES)?;
-                    listed.extend(files.iter().map(|(_, file)| (file.digest, file.size_bytes)));
-                    continue;
-                }
-                Some((line, digest)) => {
-                    let detail = format!("line {line} of the list names blob {digest}, which was not sent");
-                    let expired =
-                        |job| stored.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
-                    let unsent = Problem::new(ErrorCode::InvalidRequest, detail).reason(Reason::BlobNotSent);
-                    again.map_or(unsent, expired)
-                }
-            },
-            Err(ListProblem::Line(line, what)) => {
-                Problem::new(ErrorCode::InvalidRequest, format!("line {line} of the list {what}"))
-            }
-            Err(ListProblem::Count { tasks, lines }) => {
-                let detail = format!("`count` is {tasks}, but the list has {lines} line(s)");
-                Problem::new(ErrorCode::InvalidRequest, detail).limit(u64::from(lines))
-            }
-            Err(ListProblem::Memory(problem)) => problem,
-            Err(ListProblem::Unreadable(error)) => Problem::new(ErrorCode::Internal, error),
-        };
-        return Err(problem.field(field));
+        let files = check_list(stored, scope, submission.tenant, &field, list, used, again).await?;
+        let new = files.iter().filter(|(_, file)| !listed.contains_key(&file.digest));
+        grey_node::memory::take(new.count() * item_lists::FILE_BYTES)?;
+        listed.extend(files.iter().map(|(_, file)| (file.digest, file.size_bytes)));
     }
     let direct = submission.groups.iter().flat_map(|group| group.spec.blobs());
     for blob in direct {
@@ -215,6 +186,86 @@ async fn check_item_lists(
     }
     let listed = listed.into_iter().map(|(digest, size_bytes)| BlobReference { digest, size_bytes });
     Ok(listed.filter(|blob| blob.size_bytes > 0).collect())
+}
+
+/// All lines of an index. Refuses one that is too large.
+fn lines_of_index(field: &str, index: BlobReference) -> Result<UsedLines, Problem> {
+    if index.size_bytes > MAX_INDEX_BYTES {
+        let problem =
+            Problem::new(ErrorCode::OutOfBounds, format!("`{field}` has an index that is too large"));
+        return Err(problem.field(field).limit(MAX_INDEX_BYTES));
+    }
+    Ok(UsedLines::Parts(core::iter::once(0..u32::MAX).collect()))
+}
+
+/// Checks the index of a directory, and returns the blobs that it lists.
+pub(crate) async fn check_index(
+    stored: &StoredWork,
+    submitter: &Submitter,
+    field: &str,
+    index: BlobReference,
+) -> Result<Vec<BlobReference>, Problem> {
+    let lines = lines_of_index(field, index)?;
+    let files = check_list(stored, submitter.scope, submitter.id, field, index, lines, None).await?;
+    Ok(files.into_iter().map(|(_, file)| file).collect())
+}
+
+/// Checks a list or an index, and that the sender may name its files. Returns those, each with its line.
+async fn check_list(
+    stored: &StoredWork,
+    scope: Scope,
+    tenant: grey_core::TenantId,
+    field: &str,
+    list: BlobReference,
+    used: UsedLines,
+    again: Option<JobId>,
+) -> Result<Vec<(u32, BlobReference)>, Problem> {
+    let read = move |replica: &grey_replica::Replica| replica.state().is_index_of_data(tenant, list.digest);
+    let is_of_data = stored.live.control.read_local(read).await?;
+    if !is_of_data {
+        check_blob(stored, scope, field, &list.digest, list.size_bytes, again).await?;
+    } else if kept(stored, &list.digest).await? != Some(list.size_bytes) {
+        return Err(lost_data(field, list.digest));
+    }
+    stored.blobs.ensure(&list.digest).await.map_err(content_refused)?;
+    let problem = match item_lists::check(&stored.blobs.local, list, used).await {
+        Ok(files) => match first_unsent(stored, scope, &files, again, is_of_data).await? {
+            None => return Ok(files),
+            Some((_, digest)) if is_of_data => lost_data(field, digest),
+            Some((line, digest)) => {
+                let detail = format!("line {line} of the list names blob {digest}, which was not sent");
+                let expired =
+                    |job| stored.retention.not_retained(format!("an input of job {job}"), Class::Inputs);
+                let unsent = Problem::new(ErrorCode::InvalidRequest, detail).reason(Reason::BlobNotSent);
+                again.map_or(unsent, expired)
+            }
+        },
+        Err(ListProblem::Line(line, what)) => {
+            Problem::new(ErrorCode::InvalidRequest, format!("line {line} of the list {what}"))
+        }
+        Err(ListProblem::Count { tasks, lines }) => {
+            let detail = format!("`count` is {tasks}, but the list has {lines} line(s)");
+            Problem::new(ErrorCode::InvalidRequest, detail).limit(u64::from(lines))
+        }
+        Err(ListProblem::Memory(problem)) => problem,
+        Err(ListProblem::Unreadable(error)) => Problem::new(ErrorCode::Internal, error),
+    };
+    Err(problem.field(field))
+}
+
+fn lost_data(field: &str, digest: Digest) -> Problem {
+    Problem::new(
+        ErrorCode::InvalidRequest,
+        format!("the cluster lacks blob {digest} of a data set, or it has another size"),
+    )
+    .field(field)
+    .reason(Reason::BlobNotSent)
+    .hint("`grey data add` with the same files stores it again")
+}
+
+/// The length of a blob, which then stays until the submission is applied, and far longer.
+async fn kept(stored: &StoredWork, digest: &Digest) -> Result<Option<u64>, Problem> {
+    stored.blobs.retain_or_fetch(digest, stored.retention.promised_until()).await.map_err(content_refused)
 }
 
 /// The length of a blob that the sender may name. It stays until the submission is applied, and far longer. `guard` has
@@ -229,21 +280,29 @@ pub async fn usable(
         let Some(job) = again else { return Ok(None) };
         stored.retention.must_not_be_deleted(job, "an input")?;
     }
-    stored.blobs.retain_or_fetch(digest, stored.retention.promised_until()).await.map_err(content_refused)
+    kept(stored, digest).await
 }
 
-/// The line and the digest of the first file of a list that the sender cannot name.
+/// The line and the digest of the first file of a list that the sender cannot name. A tenant may name all blobs of its
+/// data sets, also those for which it has no claim.
 async fn first_unsent(
     stored: &StoredWork,
     scope: Scope,
     files: &[(u32, BlobReference)],
     again: Option<JobId>,
+    is_of_data: bool,
 ) -> Result<Option<(u32, Digest)>, Problem> {
     // The files, and their copies below.
     let _memory = grey_node::memory::hold(2 * files.len() * item_lists::FILE_BYTES)?;
-    claims::learn(stored, scope, files.iter().map(|(_, file)| file.digest).collect()).await?;
+    if !is_of_data {
+        claims::learn(stored, scope, files.iter().map(|(_, file)| file.digest).collect()).await?;
+    }
     let unsent = |(line, file): (u32, BlobReference)| async move {
-        let found = usable(stored, scope, &file.digest, again).await?;
+        let found = if is_of_data {
+            kept(stored, &file.digest).await?
+        } else {
+            usable(stored, scope, &file.digest, again).await?
+        };
         Ok((found != Some(file.size_bytes)).then_some((line, file.digest)))
     };
     let checked = stream::iter(files.to_vec()).map(unsent).buffered(CONCURRENT_CHECKS);

@@ -11,7 +11,7 @@ pub mod ownership;
 mod placement;
 pub mod rerun_spec;
 pub mod run_as;
-mod source_tasks;
+pub(crate) mod source_tasks;
 pub mod uploads;
 pub(crate) mod webhook;
 

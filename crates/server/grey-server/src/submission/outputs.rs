@@ -61,7 +61,7 @@ pub async fn claim(
 }
 
 /// Makes a blob of a small output.
-async fn store(stored_work: &StoredWork, digest: &Digest, bytes: &[u8]) -> Result<(), Problem> {
+pub(crate) async fn store(stored_work: &StoredWork, digest: &Digest, bytes: &[u8]) -> Result<(), Problem> {
     let until = stored_work.blobs.kept_here(stored_work.retention.promised_until());
     let stored = stored_work.blobs.local.put(Bytes::copy_from_slice(bytes), Some(until)).await;
     stored.map_err(|error| {

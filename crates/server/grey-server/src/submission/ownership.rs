@@ -1,7 +1,8 @@
 //! The rights that the owner of a job or a schedule keeps from colleagues.
 
 use grey_api::{Endpoint, ErrorCode, JobStatus, Problem, Right, Role, Subject};
-use grey_core::{Canceller, ScheduleDefinition, TaskId, TaskSpec, TenantId};
+use grey_core::{Canceller, DataContent, ScheduleDefinition, TaskId, TaskSpec, TenantId};
+use grey_request::DataName;
 
 use super::run_as::must_be;
 use crate::auth::Principal;
@@ -90,6 +91,22 @@ pub fn may_change_schedule(
     }
     let owner = schedule.run_as().map_or_else(|| schedule.changed_by.clone(), |user| user.name);
     Err(not_own(principal, "the schedule", &owner))
+}
+
+/// Refuses the deletion of a version of a data set that a colleague has added.
+pub(crate) fn may_delete_data(
+    live: &LiveState,
+    principal: &Principal,
+    tenant: TenantId,
+    version: &DataName,
+    content: &DataContent,
+) -> Result<(), Problem> {
+    if !is_limited_to_own(live, principal, tenant)
+        || Caller::of(&live.membership(), principal).owners.contains(&content.owner)
+    {
+        return Ok(());
+    }
+    Err(not_own(principal, &format!("the data set {version}"), &content.added_by))
 }
 
 /// Refuses a way into a task that has more rights than the caller, whatever the tenant says about ownership.

@@ -63,7 +63,7 @@ pub(super) fn earlier(submission: &Submit) -> Vec<TaskRange> {
 
 /// Refuses earlier tasks whose output files may have been removed. The ranges ascend, so each job is read once: its
 /// record can have megabytes.
-pub(super) async fn check_outputs_retained(
+pub(crate) async fn check_outputs_retained(
     stored: &StoredWork,
     ranges: Vec<TaskRange>,
 ) -> Result<(), Problem> {
@@ -155,7 +155,7 @@ fn text_of(ranges: &[TaskRange]) -> String {
 }
 
 /// The tasks of an ended job that have this name, or all of them. Each must have succeeded.
-async fn succeeded_tasks(
+pub(crate) async fn succeeded_tasks(
     node: &Node,
     tenant: TenantId,
     job: JobId,

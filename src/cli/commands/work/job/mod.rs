@@ -372,6 +372,7 @@ async fn show(client: &Client, job: &str, output: &Output) -> Result<u8, Error> 
                 .unwrap_or_default()
             + deleted
             + &commit_line(&status.labels)
+            + &grey_client::data::data_line(&status.labels)
             + &verdicts::line(&status)
             + &webhook(&status)
     })?;

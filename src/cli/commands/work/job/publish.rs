@@ -19,7 +19,9 @@ use grey_client::submission::description_of;
 use grey_taskfile::Description;
 use grey_verify::publication::{Needs, Publication};
 
-use crate::cli::commands::evidence::verify::{AllowArgument, check_before_publishing, clone_here};
+use crate::cli::commands::evidence::verify::{
+    AllowArgument, DataArgument, check_before_publishing, clone_here,
+};
 use crate::cli::output::Output;
 
 /// Arguments of `grey job publish`.
@@ -42,6 +44,8 @@ pub struct PublishArguments {
     commit: Option<String>,
     #[command(flatten)]
     allow: AllowArgument,
+    #[command(flatten)]
+    data: DataArgument,
 }
 
 /// The description of a job that has all of its tasks, and has finished.
@@ -147,14 +151,15 @@ pub(super) async fn publish(
         fetched = fetch(client, &job, &publication, output) => fetched?,
         () = stops.recv() => return Ok(stops.exit_status),
     }
-    let report = check_before_publishing(&publication, &root, &arguments.allow, output)?;
+    let report = check_before_publishing(&publication, &root, &arguments.allow, &arguments.data, output)?;
     output.result(&report.document, || report.text.clone())?;
     if !report.holds {
         let error = Error::failed(format!("a reader could not verify {}, so it is not published", job.id));
         return Err(error.hint("remove the cause that the verdict names, or accept a gap with --allow NAME"));
     }
     publication.commit = report.commit().unwrap_or_default().to_owned();
-    let needs = Needs { gaps: &report.gaps(), files: &report.files_beside_commit() };
+    let needs =
+        Needs { gaps: &report.gaps(), files: &report.files_beside_commit(), data: &report.data_sets() };
     publication.write(if job.name.is_empty() { &job.id } else { &job.name }, &needs)?;
     draft.is_complete = true;
     let place = arguments.out.display();

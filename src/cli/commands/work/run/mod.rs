@@ -73,6 +73,7 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
     let is_offered = task.offered_input.is_some();
     if arguments.dry_run {
         Environments::of(&ready.prepared, &preparation.reading)?.describe(target, output)?;
+        grey_client::data::describe(&ready.prepared, target, output)?;
         return dry_run::print(&ready.prepared.inputs, output);
     }
     if arguments.interactive && results.is_none() {

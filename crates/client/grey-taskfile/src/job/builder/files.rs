@@ -52,6 +52,9 @@ impl Entry {
                 input.to = Some(format!("{below}{place}"));
             }
         }
+        for (_, place) in &mut self.data {
+            place.insert_str(0, below);
+        }
         // The worker looks for outputs from the top of the project, and of $GREY_OUT.
         if !self.command.iter().any(|word| word.contains(grey_variables::OUT)) {
             let prefix = grey_io::pattern::escape(below);
@@ -199,8 +202,12 @@ impl Builder<'_> {
             place.has_own_setup,
         );
         if let Some(top) = &project {
-            let mut part =
-                ProjectPart { task_file: self.unsent_task_file(top, entry), ..ProjectPart::default() };
+            let replaced = entry.data.iter().map(|(_, place)| place.clone()).collect();
+            let mut part = ProjectPart {
+                task_file: self.unsent_task_file(top, entry),
+                replaced,
+                ..ProjectPart::default()
+            };
             if let Some(files) = &entry.project_files {
                 let listing = self.projects.listing(top, inputs);
                 let only =

@@ -1,6 +1,7 @@
 //! Makes a request of a task document: the values of a task file, or those of the flags of a command.
 
 mod beside;
+mod data;
 mod files;
 mod metrics;
 mod range;
@@ -21,6 +22,7 @@ use grey_request::{Calendar, StageRangeError, amount, check_job, names_index, qu
 use serde::Deserialize;
 use serde_json::Value;
 
+pub use self::data::DataInput;
 pub use self::range::EARLIER_JOB;
 use self::times::TimeLists;
 use super::braces::Array;
@@ -95,6 +97,9 @@ struct Entry {
     after_any: Vec<String>,
     #[serde(default)]
     inputs: Vec<Input>,
+    /// The data sets that were among `inputs`, and those of the project.
+    #[serde(skip)]
+    data: Vec<data::Placed>,
     project_files: Option<Vec<String>>,
     stdin: Option<String>,
     #[serde(default)]
@@ -167,6 +172,8 @@ pub struct Prepared {
     pub inputs: Inputs,
     /// The environments that are still to be built, by the positions of their tasks in the request.
     pub environments: Vec<(usize, WantedEnvironment)>,
+    /// The data sets, whose files the request still lacks.
+    pub data: Vec<DataInput>,
     /// Facts about the file that its author may not expect.
     pub notes: Vec<String>,
     pub schedule: Option<ScheduleSettings>,
@@ -472,7 +479,9 @@ impl<'a> Builder<'a> {
         self.note_dropped_keys(position, &entry, defaults);
         let own_options = options::with_defaults(core::mem::take(&mut entry.options), defaults);
         let names_download_cache = own_options.contains_key("download_cache");
+        self.take_data(position, &mut entry);
         let (options, place) = self.place(&mut entry, own_options);
+        self.add_project_data(position, &mut entry, &options);
         let kind = self.kind_of(&entry, &options);
         let mut inputs = self.prepared.inputs.another();
         if kind == Kind::Command && self.is_single_task {
@@ -541,6 +550,7 @@ impl<'a> Builder<'a> {
         beside::settle_time_order(&mut task, &self.prepared.inputs);
         task.output_directories = self.needs_output_directories(&task, kind, &self.prepared.inputs);
         self.tasks_bytes += serde_json::to_vec(&task).map_or(0, |json| json.len() + 1);
+        self.note_data(entry.data, &task);
         if let Some(wanted) = environment {
             let wanted = WantedEnvironment { is_command: kind == Kind::Command, ..wanted };
             self.prepared.environments.push((self.positions.len(), wanted));

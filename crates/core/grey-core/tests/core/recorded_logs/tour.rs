@@ -270,6 +270,13 @@ impl Tour {
             digests: vec![blob(26, 0).digest],
         }));
         self.accept(Command::PruneUploads(PruneUploads { tenant, times, pooled: Vec::new() }));
+        for seed in [28, 29] {
+            let version =
+                crate::support::data_version(tenant, "rows", seed, &[blob(seed, 500), blob(30, 500)]);
+            self.accept(Command::AddData(Box::new(version)));
+        }
+        let name = "rows".to_owned();
+        self.accept(Command::DeleteData(grey_core::DeleteData { tenant, name, first: 1, last: 1, times }));
     }
 
     fn run_as_a_person(&mut self) {

@@ -242,3 +242,22 @@ pub fn announcement_in(seed: u8, session: u64) -> Command {
     body.certificate = Digest::of(&[seed, 2]);
     Command::RegisterWorker(body)
 }
+
+/// A version of a data set whose directory and index follow from `seed`.
+pub fn data_version(
+    tenant: TenantId,
+    name: &str,
+    seed: u8,
+    blobs: &[grey_core::BlobReference],
+) -> grey_core::AddData {
+    let index = blob(seed, 4);
+    let content = grey_core::DataContent {
+        directory: grey_core::DirectoryReference { digest: index.digest, files: 1, size_bytes: 5, index },
+        file: None,
+        source: String::new(),
+        added_by: "ada".to_owned(),
+        owner: grey_proof::Digest::ZERO,
+        added_wall_ms: 10,
+    };
+    grey_core::AddData { tenant, name: name.to_owned(), content, blobs: blobs.to_vec(), other_bytes: 0 }
+}

@@ -1,12 +1,12 @@
-//! Random reservations, uploads and deletions of blobs.
+//! Random reservations, uploads, data sets and deletions of blobs.
 
 use grey_core::{
-    BlobOrigin, Command, DeleteContent, DeleteFields, DeletedFiles, JobId, Payer, PruneInputs, PruneUploads,
-    RecordBlobs, RemovalTimes, ReserveUpload, Retained, StoredBytes, TaskId, TaskRange, TenantId,
-    UploadReservation,
+    AddData, BlobOrigin, Command, DeleteContent, DeleteData, DeleteFields, DeletedFiles, JobId, Payer,
+    PruneInputs, PruneUploads, RecordBlobs, RemovalTimes, ReserveUpload, Retained, StoredBytes, TaskId,
+    TaskRange, TenantId, UploadReservation,
 };
 
-use super::blob;
+use super::{blob, data_version};
 
 pub fn command(kind: u8, tenant: TenantId, number: u8, wall_ms: u64) -> Command {
     // The first 2 blobs are also the standard input of random jobs.
@@ -30,7 +30,15 @@ pub fn command(kind: u8, tenant: TenantId, number: u8, wall_ms: u64) -> Command 
                 reservation: (kind > 0).then_some(reservation),
             })
         }
-        3..6 => record(BlobOrigin::Upload { reservations: vec![id] }),
+        4 => {
+            let version = data_version(tenant, &job.to_string(), number % 5, &blobs);
+            Command::AddData(Box::new(AddData { other_bytes: u64::from(number / 64) << 20, ..version }))
+        }
+        5 => {
+            let first = u32::from(number / 128);
+            Command::DeleteData(DeleteData { tenant, name: job.to_string(), first, last: first + 1, times })
+        }
+        3 => record(BlobOrigin::Upload { reservations: vec![id] }),
         6 => record(BlobOrigin::Renewal),
         7 => record(BlobOrigin::Operator),
         8 => paid_as(Retained::Inputs),

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use grey_core::JobId;
+use grey_core::{JobId, WorkRow};
 use grey_node::blobs::{BlobsError, Losses};
 use grey_node::clock::wall_ms;
 use grey_proof::Digest;
@@ -198,6 +198,13 @@ impl Collector {
             for list in needed.lists {
                 self.visit_list(list, pass)?;
                 pass.need_list(list, job);
+            }
+            if let WorkRow::Data((tenant, name, number), version) = &row {
+                let index = version.content.directory.index.digest;
+                if pass.losses.files.contains(&index) || pass.losses.lists.contains(&index) {
+                    let tenant = self.wiring.membership.borrow().tenant_name(*tenant);
+                    pass.losses.data_sets.insert(format!("the data set {name}@{number} of {tenant}"));
+                }
             }
         }
         let cutoffs = self.wiring.retention.current_cutoffs().past_horizon(&self.records);
