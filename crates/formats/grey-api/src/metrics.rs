@@ -243,7 +243,7 @@ impl Numbers {
     }
 }
 
-/// The spelling of a number in a [`Metric`]. That of the file stays if JSON allows it, so no digit changes.
+/// The spelling of a number in a [`Metric`]. It is that of the file if JSON allows it, so no digit changes.
 fn number(text: &str) -> Option<String> {
     // YAML writes `.nan` and `-.inf`.
     let constant = match text.to_ascii_lowercase().replace('.', "").trim_start_matches('+') {

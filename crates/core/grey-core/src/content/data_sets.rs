@@ -235,7 +235,7 @@ impl State {
         let Some(usage) = self.storage_usage(tenant) else { return Ok(()) };
         let inputs = JobInputs::of_blobs(&row.held, row.other_bytes);
         let (mut needed, uploaded) = self.new_input_bytes(tenant, &inputs);
-        // Uploads without a row of this version count twice until they expire. That must not refuse their first use.
+        // Uploads without a row of this version count twice until they expire, which must not refuse their first use.
         if usage.used <= usage.limit {
             needed -= uploaded;
         }

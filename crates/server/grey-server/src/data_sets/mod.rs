@@ -142,7 +142,7 @@ async fn files_of(node: &Node, submitter: &Submitter, request: DataRequest) -> R
     }
 }
 
-/// A directory with one file. That stays a blob of its own however small it is, because tasks get it as an input.
+/// A directory with one file, which stays a blob of its own however small it is, because tasks get it as an input.
 async fn of_file(stored: &StoredWork, tenant: TenantId, file: InputFile) -> Result<Files, Problem> {
     if file.path.contains('/') {
         return Err(refuse("file", "the `path` of `file` is its name, without a directory"));

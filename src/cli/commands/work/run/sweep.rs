@@ -67,6 +67,7 @@ pub(super) fn run(
     if arguments.dry_run {
         let prepared = read(Mode::Preview)?.prepared;
         Environments::of(&prepared, &reading)?.describe(target, output)?;
+        grey_client::data::describe(&prepared, target, output)?;
         let with_digests = || Submission::new(read(Mode::DryRun)?, &reading, Some(&results), Origin::Sweep);
         let stages = stages(&prepared.request, with_digests, &arguments.setting.build(), target, output)?;
         return dry_run::print_with_stages(&prepared.inputs, &stages, output);
