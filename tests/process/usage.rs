@@ -89,7 +89,11 @@ fn tenant_sees_only_its_own_usage_and_proofs() {
         site.as_bearer(&red, &["tenant", "usage", "-t", "none"]),
     );
     assert_eq!((foreign.status, foreign.errors.replace("blue", "none")), (missing.status, missing.errors));
-    assert_eq!(site.as_bearer(&red, &["tenant", "fairness"]).status, 3, "it names other tenants");
+    let shares = site.as_bearer(&red, &["tenant", "fairness", "--json"]);
+    let shares: Value = serde_json::from_str(&shares.text).unwrap();
+    let tenants: Vec<&Value> = shares["tenants"].as_array().unwrap().iter().map(|row| &row["name"]).collect();
+    assert_eq!(tenants, ["red"]);
+    assert_eq!(shares["fairness_index"], Value::Null);
     site.end();
 }
 

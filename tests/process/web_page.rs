@@ -81,6 +81,15 @@ fn job_page_lists_files_without_directory_marks_and_the_command_for_all_of_them(
     assert!(job.contains("grey job result j1 --results results"), "{job}");
 }
 
+/// The completed, failed and cancelled tasks of each stage.
+fn counts_of(stages: &JobStages) -> Vec<[u64; 3]> {
+    stages
+        .stages
+        .iter()
+        .map(|stage| [stage.completed, stage.failed, stage.cancelled].map(Option::unwrap))
+        .collect()
+}
+
 #[test]
 fn api_has_stages_resources_identity_and_search() {
     let home = Home::new();
@@ -94,15 +103,9 @@ fn api_has_stages_resources_identity_and_search() {
     home.grey(&["run", "--quiet", "--", "true"]);
     wait_until("the job has ended", || home.json(&["job", "status", "j1"])["ended"] == true);
     let stages: JobStages = home.get("/v1/jobs/j1/stages").unwrap();
-    let found: Vec<(&str, &str, Option<u64>)> = stages
-        .stages
-        .iter()
-        .map(|stage| (stage.name.as_str(), stage.state.as_str(), stage.completed))
-        .collect();
-    assert_eq!(
-        found,
-        [("first", "completed", Some(2)), ("second", "failed", None), ("third", "cancelled", None)]
-    );
+    let states: Vec<&str> = stages.stages.iter().map(|stage| stage.state.as_str()).collect();
+    assert_eq!(states, ["completed", "failed", "cancelled"]);
+    assert_eq!(counts_of(&stages), [[2, 0, 0], [0, 1, 0], [0, 0, 1]]);
     assert_eq!(stages.stages[2].after, [1]);
     let task: TaskStatus = home.get("/v1/tasks/t1").unwrap();
     assert_eq!(task.resources.unwrap().memory_bytes, 32 << 20);
@@ -149,9 +152,11 @@ fn failure_behind_many_cancelled_tasks_is_found_and_blamed_on_its_own_stage() {
     let failed: TaskList = home.get("/v1/jobs/j1/tasks?state=failed&limit=1").unwrap();
     assert_eq!(failed.tasks.len(), 1);
     assert!(job_page(&home, "j1").contains("no 42"));
-    let stages = home.get::<JobStages>("/v1/jobs/j1/stages").unwrap().stages;
-    let states: Vec<&str> = stages.iter().map(|stage| stage.state.as_str()).collect();
+    let stages: JobStages = home.get("/v1/jobs/j1/stages").unwrap();
+    let states: Vec<&str> = stages.stages.iter().map(|stage| stage.state.as_str()).collect();
     assert_eq!(states, ["cancelled", "cancelled", "failed"]);
+    let failed = home.json(&["job", "status", "j1"])["counts"]["failed"].as_u64().unwrap();
+    assert_eq!(counts_of(&stages), [[0, 0, 250], [0, 0, 1], [0, failed, 2 - failed]]);
 }
 
 #[test]
@@ -333,7 +338,7 @@ fn pages_show_a_short_commit_and_the_table_of_a_sweep() {
     let [list, job] = ["GET /ui", "GET /ui/jobs/j1"].map(|get| answered(&address, get, &cookie, ""));
     assert_has(&list, &[&format!(">{}, modified<", commit.trim()), ">team=vision<"]);
     assert!(!list.contains(">grey."), "{list}");
-    assert_has(&job, &["Parameters and results", ">rate</th>", "<td>high</td>", "<td>0.25</td>"]);
+    assert_has(&job, &[">rate</a></th>", "<span>high</span></td>", "<span>0.25</span></td>"]);
     assert!(!job.contains("<low>"), "{job}");
 }
 

@@ -14,6 +14,18 @@ from typing import Any
 
 GREY = os.environ["GREY_BIN"]
 
+LOGINS = """
+[oidc.campus]
+issuer = "{issuer}"
+client_id = "grey"
+web_url = "{web_url}"
+
+[[oidc.campus.rule]]
+claims = {{ groups = "astronomers" }}
+role = "submitter"
+tenant = "astro"
+"""
+
 
 @dataclass
 class Cluster:
@@ -36,6 +48,8 @@ class Cluster:
             [GREY, *arguments],
             input=stdin,
             env=self.environment(**more),
+            # Within a checkout, `grey run` would send the whole of it.
+            cwd=self.folder,
             capture_output=True,
             text=True,
             timeout=60,
@@ -56,6 +70,15 @@ class Cluster:
         assert isinstance(job_id, str)
         return job_id
 
+    def start(self, *arguments: str, **more: str) -> dict[str, str]:
+        """Start a command with `grey run`, and return the ids of its job and its task."""
+        created = self.grey("run", "--detach", "--json", *arguments, **more)
+        return dict(json.loads(created))
+
+    def finish(self, job: str) -> None:
+        """Wait until a job has finished, with any result."""
+        until(lambda: self.document("job", "status", job)["ended"])
+
     def link(self, *arguments: str, **more: str) -> str:
         """Return the link that `grey ui` prints."""
         link = self.document("ui", "--no-browser", *arguments, **more)["link"]
@@ -64,10 +87,10 @@ class Cluster:
 
 
 @contextmanager
-def local(folder: Path) -> Iterator[Cluster]:
+def local(folder: Path, **settings: str) -> Iterator[Cluster]:
     """Run a local cluster, which the first command starts in the background."""
     variables = {"GREY_DATA": str(folder / "data"), "GREY_QUEUE_UNPLACEABLE": "1"}
-    cluster = Cluster(folder, variables)
+    cluster = Cluster(folder, variables | settings)
     try:
         cluster.grey("run", "--quiet", "--", "true")
         yield cluster
@@ -75,18 +98,18 @@ def local(folder: Path) -> Iterator[Cluster]:
         cluster.grey("down")
 
 
-def reserved_port() -> int:
+def reserved_port(host: str = "127.0.0.1") -> int:
     """A port for a node. Its socket stays open and never listens, so the system gives the port to nobody else."""
     holder = socket.socket()
     holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    holder.bind(("127.0.0.1", 0))
+    holder.bind((host, 0))
     atexit.register(holder.close)
     return int(holder.getsockname()[1])
 
 
 @contextmanager
-def founded(folder: Path) -> Iterator[Cluster]:
-    """Run a server and a worker as processes of their own."""
+def founded(folder: Path, issuer: str) -> Iterator[Cluster]:
+    """Run a server and a worker as processes of their own. People log in at `issuer`."""
     cluster = Cluster(folder)
     server, worker = str(folder / "s1"), str(folder / "w1")
     place = f"127.0.0.1:{reserved_port()}"
@@ -97,6 +120,8 @@ def founded(folder: Path) -> Iterator[Cluster]:
         "GREY_CA": f"{server}/ca.pem",
         "GREY_TOKEN": Path(server, "operator.token").read_text().strip(),
     }
+    config = folder / "grey.toml"
+    config.write_text(LOGINS.format(issuer=issuer, web_url=f"https://{place}"))
     processes: list[subprocess.Popen[bytes]] = []
 
     def start(*arguments: str) -> None:
@@ -112,7 +137,7 @@ def founded(folder: Path) -> Iterator[Cluster]:
             )
 
     try:
-        start("server", *at, "--advertise", place)
+        start("server", *at, "--advertise", place, "--config", str(config))
         until(lambda: cluster.document("cluster", "status")["leader"])
         token = folder / "worker.token"
         token.write_text(cluster.grey("cluster", "token", "--role", "worker"))

@@ -72,9 +72,23 @@ def local(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 @pytest.fixture(scope="session")
-def founded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Return a local cluster with GPUs, on which tests may leave any jobs."""
+    folder = tmp_path_factory.mktemp("lab")
+    with clusters.local(folder, GREY_WORKER_DEVICES="gpu=4") as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def issuer() -> str:
+    """Return the URL for an identity provider. For a browser, its host is another site than 127.0.0.1."""
+    return f"http://127.0.0.2:{clusters.reserved_port('127.0.0.2')}"
+
+
+@pytest.fixture(scope="session")
+def founded(tmp_path_factory: pytest.TempPathFactory, issuer: str) -> Iterator[Cluster]:
     """Return a cluster of 2 processes with 2 tenants and a few thousand tasks."""
-    with clusters.founded(tmp_path_factory.mktemp("founded")) as cluster:
+    with clusters.founded(tmp_path_factory.mktemp("founded"), issuer) as cluster:
         cluster.grey("tenant", "create", "astro", "--weight", "1000")
         cluster.grey("tenant", "create", "bio", "--weight", "2000")
         cluster.grey("tenant", "quota", "bio", "--max-memory", "8GiB")

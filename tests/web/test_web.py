@@ -8,33 +8,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 import pytest
-from axe_playwright_python.sync_playwright import Axe  # type: ignore[import-untyped]
 from clusters import Cluster
+from pages import HOSTILE, address, check_access, press_shortcut
 from playwright.sync_api import Browser, BrowserContext, Dialog, Page, expect
-
-HOSTILE = "<script>document.title='owned'</script><img src=x onerror=alert(1)>"
-
-
-def check_access(page: Page) -> None:
-    """Fail if people with disabilities meet barriers on the page."""
-    violations = Axe().run(page).response["violations"]
-    found = [
-        (violation["id"], [node["html"][:160] for node in violation["nodes"]][:3])
-        for violation in violations
-    ]
-    assert found == [], page.url
-
-
-def address(page: Page, path: str) -> str:
-    """Return the address of another page of the same server."""
-    here = urlsplit(page.url)
-    return f"{here.scheme}://{here.netloc}{path}"
-
-
-def press_shortcut(page: Page, key: str) -> None:
-    """Press a key once the page's script listens, which is after its text appears."""
-    expect(page.locator("html.scripted")).to_be_attached()
-    page.keyboard.press(key)
 
 
 def test_link_logs_in_and_hides_its_token(
@@ -95,6 +71,9 @@ def test_jobs_are_found_by_text_state_and_keyboard(
     # An id leads to its page.
     press_shortcut(page, "/")
     page.keyboard.type("t1")
+    page.keyboard.press("Enter")
+    expect(page.locator("#named")).to_contain_text("Task t1")
+    press_shortcut(page, "j")
     page.keyboard.press("Enter")
     expect(page.get_by_role("heading", name="Attempts")).to_be_visible()
 
@@ -159,7 +138,7 @@ def test_job_shows_graph_causes_and_results(
     check_access(page)
     page.get_by_role("button", name="3 failed or cancelled").click()
     page.wait_for_url(lambda url: url != before)
-    expect(page.locator(".state")).to_have_text("Failed")
+    expect(page.locator("#head .state")).to_have_text("Failed")
     expect(page.locator(".legend")).to_contain_text("2 failed")
 
 
@@ -182,7 +161,7 @@ def test_page_follows_running_job(local: Cluster, page: Page) -> None:
     expect(page.locator(".log")).to_contain_text("went on")
     page.keyboard.press("Enter")
     page.get_by_role("button", name="Cancel the job").click()
-    expect(page.locator(".state")).to_have_text("Cancelled")
+    expect(page.locator("#head .state")).to_have_text("Cancelled")
 
 
 def test_live_output_keeps_its_end_after_a_burst(local: Cluster, page: Page) -> None:
@@ -547,7 +526,7 @@ def test_task_of_a_running_pipeline_offers_no_rerun(local: Cluster, page: Page) 
     task = local.document("job", "status", job)["first_task"]
     local.grey("task", "wait", task)
     page.goto(local.link(task))
-    expect(page.locator(".state")).to_have_text("Completed")
+    expect(page.locator("#head .state")).to_have_text("Completed")
     expect(page.locator("summary", has_text="Rerun")).to_have_count(0)
     local.grey("job", "cancel", job)
     page.reload()
@@ -561,7 +540,7 @@ def test_job_of_short_tasks_is_running(local: Cluster, page: Page) -> None:
     try:
         page.goto(local.link(job))
         expect(page.locator(".legend")).to_contain_text("completed")
-        expect(page.locator(".state")).to_have_text("Running")
+        expect(page.locator("#head .state")).to_have_text("Running")
         expect(page.get_by_text("Nothing is running")).to_have_count(0)
     finally:
         local.grey("job", "cancel", job)
@@ -575,7 +554,7 @@ def test_job_shows_a_failed_task_and_no_deleted_files(
     task = {"command": ["sh", "-c", script], "each": ["a", "b7"], "outputs": ["*"]}
     job = local.submit({"task": [task]})
     page.goto(local.link(job))
-    expect(page.locator(".state")).to_have_text("Failed")
+    expect(page.locator("#head .state")).to_have_text("Failed")
     page.reload()
     expect(page.locator(".log")).to_contain_text("task 1")
     expect(page.locator("#results")).to_contain_text("kept.txt")

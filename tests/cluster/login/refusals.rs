@@ -54,7 +54,7 @@ fn failed_login_of_a_browser_names_its_reason_and_gives_no_session() {
     let get = |url: &str, cookie: &str| Page::get(&site, url, cookie);
     let login = format!("{}/ui/login/oidc", site.cluster.address(1));
     get(&format!("{login}?provider=other"), "").fails(404, "no such provider");
-    get(&format!("{login}/callback?error=%3Cscript%3E"), "").fails(403, "`&lt;script&gt;`");
+    get(&format!("{login}/callback?error=%3Cscript%3E"), "").fails(403, "`&#60;script&#62;`");
     get(&format!("{login}/callback?code=c1"), "").fails(400, "incomplete");
     let Page { location, cookie, .. } = get(&login, "");
     let back = get(&location, "").location;

@@ -11,6 +11,8 @@ const RETRY_MS = 2000;
 const ANSWER_TIMEOUT_MS = 20_000;
 /** The server sends a message at least every 5 s, unless it hangs. */
 const SILENCE_MS = 45_000;
+/** A costly page waits this many times as long as it took to load, so that it does not keep the server busy. */
+const COSTLY_PAUSES = 5;
 
 /** Changes an element into another one. Unchanged parts stay, with their focus, selection and scroll position. */
 function become(old, next) {
@@ -23,7 +25,7 @@ function become(old, next) {
     return;
   }
   if (old.hasAttribute("data-keep")) {
-    if (output?.section === old && output.givesWayTo(next)) old.replaceWith(next);
+    if (output?.section === old) output.offer(next);
     return;
   }
   for (const { name } of [...old.attributes]) {
@@ -83,22 +85,39 @@ let listening = null;
 let isRefreshing = false;
 let isStale = false;
 let loadedAt = new Date();
+let restsUntil = 0;
+
+function sleep(timeMs) {
+  return new Promise((done) => setTimeout(done, timeMs));
+}
+
+function warnOutdated() {
+  let text = `The cluster does not answer. This page shows the state of ${loadedAt.toLocaleString()}.`;
+  // Only a local cluster serves plain HTTP on this machine, and it opens its port only when it is asked to.
+  if (location.protocol === "http:" && ["127.0.0.1", "localhost", "[::1]"].includes(location.hostname)) {
+    text += " If the local cluster has stopped or restarted, run “grey ui”.";
+  }
+  if (outdated.textContent !== text) outdated.textContent = text;
+  outdated.hidden = false;
+}
 
 async function changed() {
   isStale = true;
   if (isRefreshing) return;
   isRefreshing = true;
   while (isStale) {
+    await sleep(restsUntil - performance.now());
     isStale = false;
     try {
+      const begun = performance.now();
       await refresh();
+      const now = performance.now();
+      if ("costly" in main.dataset) restsUntil = now + COSTLY_PAUSES * (now - begun);
       loadedAt = new Date();
       outdated.hidden = true;
       if (!main.dataset.live) listening?.abort();
     } catch {
-      const text = `The cluster does not answer. This page shows the state of ${loadedAt.toLocaleString()}.`;
-      if (outdated.textContent !== text) outdated.textContent = text;
-      outdated.hidden = false;
+      warnOutdated();
     }
   }
   isRefreshing = false;
@@ -153,6 +172,11 @@ const MOST_LETTERS = 1_000_000;
 const MOST_IN_LINE = 10_000;
 const DRAW_INTERVAL_MS = 100;
 const LAST_BYTES = 256 * 1024;
+const REFUSALS = {
+  401: "Your session has ended. Log in again.",
+  404: "The cluster has no output of this attempt. It did not start, or its worker was lost.",
+  410: "This output is no longer kept.",
+};
 const ONLY_THE_END = "The page shows only the end of the output. The download has all of it.";
 
 /** Text without escape sequences of terminals, and without lines that the program has written over. */
@@ -182,8 +206,12 @@ class Output {
         this.show(tab.dataset.stream);
       });
     }
+    for (const kind of ["pointerleave", "focusout"]) {
+      // During these events, the section still counts as hovered or focused.
+      section.addEventListener(kind, () => setTimeout(() => this.giveWay()));
+    }
     this.log.hidden = false;
-    this.show(this.tabs.find((tab) => tab.hasAttribute("aria-current")).dataset.stream);
+    this.show("combined");
   }
 
   /** Shows a stream from its beginning. */
@@ -209,15 +237,40 @@ class Output {
     this.resume();
   }
 
-  /** Whether the section of a running task may replace this one: no more output is expected, and nobody reads it. */
-  givesWayTo(next) {
-    const { section } = this;
-    const isOther = next.dataset.task !== section.dataset.task && !("ended" in next.dataset);
-    return isOther && (this.hasEnded || !this.attempt) && !section.matches(":hover, :focus-within");
+  /** Takes note of the section that the page has now. Only that of another task that runs or has failed says more. */
+  offer(next) {
+    const isOther = next.dataset.task !== this.section.dataset.task;
+    const saysMore = !("ended" in next.dataset) || "failed" in next.dataset;
+    this.successor = isOther && saysMore ? next : null;
+    this.giveWay();
+  }
+
+  /** Lets the successor replace this section, once no more output is expected and nobody reads it. */
+  giveWay() {
+    const { section, successor } = this;
+    const expectsOutput = this.attempt && !this.hasEnded;
+    if (!successor || output !== this || expectsOutput || section.matches(":hover, :focus-within")) return;
+    section.replaceWith(successor);
+    showOutput();
   }
 
   address() {
-    return `/ui/tasks/${this.section.dataset.task}/logs?stream=${this.stream}`;
+    return this.tabs.find((tab) => tab.dataset.stream === this.stream).href;
+  }
+
+  /** Ends the reading with the reason why the server has refused it. */
+  refused(status) {
+    if (status === 400 && this.stream === "combined") {
+      // Tasks of old releases have no record of the order of their streams.
+      this.tabs[0].hidden = true;
+      const { stdout, stderr } = this.section.dataset;
+      this.show(stdout === "0" && stderr !== "0" ? "stderr" : "stdout");
+      return;
+    }
+    this.hasEnded = true;
+    this.say(REFUSALS[status] ?? `The output cannot be read: the server has answered with status ${status}.`);
+    // The server leads a reload to the login, and from there back to this page.
+    if (status === 401) location.reload();
   }
 
   say(text) {
@@ -241,9 +294,10 @@ class Output {
         else await this.follow(reading.signal);
       } catch {
         if (reading.signal.aborted) return;
-        await new Promise((done) => setTimeout(done, RETRY_MS));
+        await sleep(RETRY_MS);
       }
     }
+    this.giveWay();
   }
 
   /** Reads the end of an output that is complete. */
@@ -251,10 +305,10 @@ class Output {
     const hidden = Number(this.section.dataset[this.stream] ?? 0) - LAST_BYTES;
     this.received ||= Math.max(0, hidden);
     const response = await fetchOutput(`${this.address()}&offset=${this.received}`, signal);
-    if (response.ok) await this.take(response);
+    if (!response.ok) return this.refused(response.status);
+    await this.take(response);
     this.hasEnded = true;
-    if (response.status === 410) this.say("This output is no longer kept.");
-    else if (hidden > 0) this.say(ONLY_THE_END);
+    if (hidden > 0) this.say(ONLY_THE_END);
     else if (!this.letters) this.say("Nothing was written.");
   }
 
@@ -263,12 +317,11 @@ class Output {
     if (!this.letters) this.say("Waiting for output.");
     const address = `${this.address()}&follow=true&after=${this.after}&offset=${this.received}`;
     const response = await fetchOutput(address, signal);
-    if (response.status === 204 || !response.ok) {
+    if (!response.ok) return this.refused(response.status);
+    if (response.status === 204) {
       // No further attempt comes.
       this.hasEnded = true;
       if (!this.letters) this.say("Nothing was written.");
-      // The next task may have started already, while this output could not give way yet.
-      if (main.dataset.live) changed();
       return;
     }
     const attempt = Number(response.headers.get("grey-attempt") ?? 1);
@@ -402,7 +455,7 @@ document.addEventListener("keydown", (event) => {
     }
     return;
   }
-  const isTyping = event.target.closest?.("input, select, textarea");
+  const isTyping = event.target.closest?.("input:not([type=checkbox]), select, textarea");
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey || !shortcuts?.checked) return;
   if (event.key === "/") {
     event.preventDefault();
@@ -413,6 +466,8 @@ document.addEventListener("keydown", (event) => {
     move(1);
   } else if (event.key === "k") {
     move(-1);
+  } else if (event.key === "x") {
+    document.activeElement?.closest("li")?.querySelector(".check input")?.click();
   }
 });
 

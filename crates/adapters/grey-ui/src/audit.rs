@@ -1,12 +1,12 @@
 //! Audit records: changes of tenants, tokens, nodes and the cluster, and refused requests.
 
 use askama::Template;
-use axum::extract::Query;
 use axum::response::Response;
 use grey_api::{AuditEntry, calls};
 use serde::Deserialize;
 
 use crate::chrome::{Chrome, page};
+use crate::query::Query;
 use crate::session::{Failure, Session, filled};
 use crate::text::{cut, encoded, grey, number};
 

@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use grey_api::{Problem, Right};
 
+use crate::filters::Filters;
 use crate::session::User;
 
 /// The head of a page.
@@ -15,18 +16,32 @@ pub(crate) struct Chrome {
     pub(crate) section: &'static str,
     /// Address of the stream that tells when the page has changed; empty for a page that does not change.
     pub(crate) live: String,
-    /// The text in the search field.
-    pub(crate) search: String,
+    /// Whether the page takes so much work that it should load itself less often.
+    pub(crate) is_costly: bool,
+    /// The text in the search field, and the filters that a search keeps.
+    pub(crate) filters: Filters,
     pub(crate) user: User,
 }
 
 impl Chrome {
     pub(crate) fn new(title: impl Into<String>, section: &'static str, user: User) -> Chrome {
-        Chrome { title: title.into(), section, live: String::new(), search: String::new(), user }
+        Chrome {
+            title: title.into(),
+            section,
+            live: String::new(),
+            is_costly: false,
+            filters: Filters::default(),
+            user,
+        }
     }
 
     pub(crate) fn live(mut self, address: impl Into<String>) -> Chrome {
         self.live = address.into();
+        self
+    }
+
+    pub(crate) fn costly(mut self) -> Chrome {
+        self.is_costly = true;
         self
     }
 

@@ -1,11 +1,12 @@
 //! Logs, output files and proofs. They are plain text or downloads, so that no browser runs what a task wrote.
 
-use axum::extract::{Path, Query};
+use axum::extract::Path;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use grey_api::{Body, ErrorCode, Problem, StreamName, calls};
 use serde::Deserialize;
 
+use crate::query::Query;
 use crate::session::{Failure, Session, id};
 use crate::text::encoded;
 
@@ -54,7 +55,11 @@ pub(crate) async fn logs(
     Query(query): Query<ContentQuery>,
 ) -> Result<Response, Failure> {
     let task = id(&task, 't', "task")?;
-    let stream = if query.stream == "stderr" { StreamName::Stderr } else { StreamName::Stdout };
+    let stream = match query.stream.as_str() {
+        "combined" => StreamName::Combined,
+        "stderr" => StreamName::Stderr,
+        _ => StreamName::Stdout,
+    };
     let logs = calls::get_task_logs(task).stream(stream).offset(query.offset.unwrap_or(0));
     let logs = if query.follow {
         logs.follow(true).after(query.after.unwrap_or(0))

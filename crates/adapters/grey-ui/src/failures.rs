@@ -1,13 +1,14 @@
-//! Failed tasks of a job, grouped by their cause: the outcome, and the last line of standard error.
+//! Failed tasks of a job, grouped by their cause: the outcome, and either Grey's reason or the program's last line.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::join_all;
+use grey_api::outcome::failure;
 use grey_api::{EndedTask, EndedTasksRequest, JobStatus, StreamName, TaskResult, calls};
+use grey_io::escapes::plain;
 
-use crate::ansi::{last_lines, plain};
 use crate::session::{Failure, Session};
-use crate::text::{count, cut};
+use crate::text::{capitalised, count, cut, last_lines};
 
 /// Failed tasks that are compared.
 const MAX_COMPARED: usize = 200;
@@ -23,6 +24,9 @@ const MAX_GROUPS: usize = 6;
 const TASKS_NAMED: usize = 6;
 /// Different last lines that a group shows.
 const LINES_SHOWN: usize = 5;
+/// Letters of a headline that a program wrote, and of one from Grey, which ends with its remedy.
+const LINE_LETTERS: usize = 200;
+const REASON_LETTERS: usize = 1_000;
 const EXCERPT_LINES: usize = 12;
 const EXCERPT_BYTES: usize = 2_000;
 
@@ -44,6 +48,8 @@ pub(crate) struct FailureGroup {
     lines: Vec<(String, usize)>,
     /// The end of the first task's standard error.
     pub(crate) excerpt: String,
+    /// What else Grey says about the first task, such as files that it has dropped.
+    pub(crate) note: String,
     /// Whether any of the tasks wrote output, which may be deleted or not read.
     pub(crate) has_written: bool,
     /// The first tasks.
@@ -80,24 +86,9 @@ impl FailureGroup {
     }
 }
 
-/// How an attempt ended, in words.
+/// How an attempt failed, in the words of `grey task status`.
 pub(crate) fn outcome(result: &TaskResult) -> String {
-    let words = match result.outcome.as_str() {
-        "exited" => return format!("Exit code {}", result.exit_code),
-        "signaled" => return format!("Signal {}", result.exit_code.saturating_sub(128)),
-        "timed_out" => "Timeout",
-        "cancelled" => "Cancelled",
-        "output_limit" => "Too much output",
-        "out_of_memory" => "Out of memory",
-        "command_not_found" => "Command not found",
-        "command_not_executable" => "Command not executable",
-        "output_refused" => "Missing output files",
-        "input_refused" => "Inputs refused",
-        "interrupted" => "Interrupted",
-        "infrastructure" => "Worker failure",
-        other => return other.to_owned(),
-    };
-    words.to_owned()
+    capitalised(&failure(&result.outcome, result.exit_code))
 }
 
 /// The numbers of a line, and the texts between them.
@@ -106,16 +97,16 @@ fn runs(line: &str) -> Vec<&[u8]> {
 }
 
 /// The last line that says something, without the numbers by which equal errors differ.
-fn cause(text: &str) -> (String, String) {
+fn cause(text: &str, most_letters: usize) -> (String, String) {
     let line = text.lines().rev().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
     let mut general = String::new();
-    for letter in line.chars().take(200) {
+    for letter in line.chars().take(most_letters) {
         let letter = if letter.is_ascii_digit() { '0' } else { letter };
         if letter != '0' || !general.ends_with('0') {
             general.push(letter);
         }
     }
-    (cut(line, 160), general)
+    (cut(line, most_letters), general)
 }
 
 fn decoded(content: Option<&String>) -> String {
@@ -152,9 +143,12 @@ fn grouped(tasks: &[(EndedTask, String)]) -> Vec<FailureGroup> {
     let mut groups: Vec<(String, FailureGroup)> = Vec::new();
     for (task, text) in tasks {
         let outcome = task.result.as_ref().map_or_else(|| "No result".to_owned(), outcome);
-        let message = task.result.as_ref().map(|result| result.message.as_str()).unwrap_or_default();
-        let text = if text.trim().is_empty() { message } else { text };
-        let (line, general) = cause(text);
+        // Unless the program itself has failed, its last line is unrelated, and Grey knows the cause.
+        let own_failure = task.result.as_ref().filter(|result| result.has_exited_with_error());
+        let (line, general) = match own_failure {
+            Some(_) => cause(text, LINE_LETTERS),
+            None => cause(task.reason.as_deref().unwrap_or_default(), REASON_LETTERS),
+        };
         let key = format!("{outcome}\n{general}");
         let has_written = task
             .result
@@ -173,8 +167,10 @@ fn grouped(tasks: &[(EndedTask, String)]) -> Vec<FailureGroup> {
             continue;
         }
         let excerpt = last_lines(text, EXCERPT_LINES, EXCERPT_BYTES);
-        let (tasks, lines) = (vec![task.id.clone()], vec![(line, 1)]);
-        groups.push((key, FailureGroup { outcome, lines, excerpt, has_written, tasks, count: 1 }));
+        let note = own_failure.map(|result| result.message.clone()).unwrap_or_default();
+        let tasks = vec![task.id.clone()];
+        let lines = vec![(line, 1)];
+        groups.push((key, FailureGroup { outcome, lines, excerpt, note, has_written, tasks, count: 1 }));
     }
     let mut groups: Vec<FailureGroup> = groups.into_iter().map(|(_, group)| group).collect();
     for group in &mut groups {
@@ -275,6 +271,19 @@ mod tests {
             grouped(&[deleted, silent]).iter().map(|group| group.has_written).collect::<Vec<_>>(),
             [true, false]
         );
+    }
+
+    #[test]
+    fn headline_is_the_reason_of_grey_unless_the_program_has_failed() {
+        let mut refused = failed("t1", 125, "UserWarning: old option\n");
+        refused.0.result.as_mut().unwrap().outcome = "output_refused".to_owned();
+        refused.0.reason = Some("`model.pkl` is missing".to_owned());
+        let mut silent = failed("t2", 1, "");
+        silent.0.result.as_mut().unwrap().message = "new files were dropped".to_owned();
+        let groups = grouped(&[refused, silent]);
+        assert_eq!([groups[0].line(), groups[1].line()], ["`model.pkl` is missing", ""]);
+        assert_eq!(groups[0].excerpt, "UserWarning: old option");
+        assert_eq!(groups[1].note, "new files were dropped");
     }
 
     #[test]

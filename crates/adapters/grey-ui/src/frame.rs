@@ -86,6 +86,11 @@ pub(crate) async fn frame(State(api): State<Arc<Api>>, request: Request, next: N
     if let Some(needed) = response.extensions().get::<LoginNeeded>().cloned() {
         response = to_login(&method, &headers, host.as_ref(), &page, &needed, api.is_encrypted);
     }
+    guarded(response)
+}
+
+/// Adds the headers of every page.
+pub(crate) fn guarded(mut response: Response) -> Response {
     for (name, value) in HEADERS {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
     }

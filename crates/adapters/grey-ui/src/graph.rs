@@ -1,14 +1,17 @@
 //! The graph of a job's stages, drawn in columns: each stage is to the right of those that it waits for.
 
 use grey_api::StageStatus;
+use grey_io::escapes::plain;
 
 use crate::bar::Bar;
-use crate::text::{count, number};
+use crate::text::{count, number, shortened};
 
 /// The most stages that are drawn.
 const MAX_DRAWN: usize = 150;
 const NODE_WIDTH: u64 = 184;
-const NODE_HEIGHT: u64 = 56;
+/// The height of a node without its lines of counts, and that of each line.
+const BARE_HEIGHT: u64 = 40;
+const LINE_HEIGHT: u64 = 16;
 const COLUMN_GAP: u64 = 56;
 const ROW_GAP: u64 = 16;
 const MARGIN: u64 = 4;
@@ -21,7 +24,8 @@ pub(crate) struct Node {
     pub(crate) y: u64,
     pub(crate) icon: &'static str,
     pub(crate) name: String,
-    pub(crate) detail: String,
+    /// Its counts, a line for each.
+    pub(crate) details: Vec<String>,
     /// All of it in words.
     pub(crate) label: String,
     pub(crate) first_task: String,
@@ -37,20 +41,12 @@ impl Node {
     }
 }
 
-/// A name without its middle, if it is too long. Names of stages often differ only at their end.
-fn shortened(name: &str) -> String {
-    let letters = name.chars().count();
-    if letters <= NAME_LETTERS {
-        return name.to_owned();
-    }
-    let half = NAME_LETTERS / 2;
-    name.chars().take(half).chain(['…']).chain(name.chars().skip(letters - half)).collect()
-}
-
 /// A drawing of stages.
 pub(crate) struct Graph {
     pub(crate) width: u64,
     pub(crate) height: u64,
+    /// All nodes are as high as the one with the most lines.
+    pub(crate) node_height: u64,
     pub(crate) nodes: Vec<Node>,
     /// Paths from stages to those that wait for them.
     pub(crate) edges: Vec<String>,
@@ -95,7 +91,42 @@ fn rows(stages: &[StageStatus], columns: &[usize]) -> Vec<usize> {
     rows
 }
 
-fn node(stage: &StageStatus, cached: u64, x: u64, y: u64) -> Node {
+/// The tasks of a stage in words, a line for each state that some of them have reached.
+fn details(stage: &StageStatus, state: &str, cached: u64) -> Vec<String> {
+    if stage.tasks == 1 {
+        return vec![if cached > 0 { "cached" } else { state }.to_owned()];
+    }
+    let all = count(stage.tasks, "task");
+    if cached >= stage.tasks {
+        return vec![format!("{all}, cached")];
+    }
+    let unsuccessful = stage.unsuccessful();
+    let finished = stage.completed.unwrap_or(0) + unsuccessful.iter().map(|(tasks, _)| tasks).sum::<u64>();
+    let mut lines = Vec::new();
+    match stage.completed {
+        _ if state == "waiting" => lines.push(format!("{all}, waiting")),
+        Some(completed) if finished < stage.tasks => {
+            lines.push(format!("{} of {} completed", number(completed), number(stage.tasks)));
+        }
+        Some(0) => {}
+        Some(completed) => lines.push(format!("{} completed", number(completed))),
+        None => lines.push(all),
+    }
+    for (tasks, state) in &unsuccessful {
+        lines.push(format!("{} {state}", number(*tasks)));
+    }
+    // The server could not count them in time.
+    if unsuccessful.is_empty() && matches!(state, "failed" | "cancelled") {
+        lines.push(format!("some {state}"));
+    }
+    if cached > 0 {
+        lines.push(format!("{} from the cache", number(cached)));
+    }
+    lines
+}
+
+/// A stage, not yet at its place.
+fn node(stage: &StageStatus, cached: u64) -> Node {
     let (icon, state) = match stage.state.as_str() {
         "completed" => ("ok", "completed"),
         "failed" => ("bad", "failed"),
@@ -103,32 +134,22 @@ fn node(stage: &StageStatus, cached: u64, x: u64, y: u64) -> Node {
         "active" => ("run", "active"),
         _ => ("wait", "waiting"),
     };
-    let name = if stage.name.is_empty() { &stage.first_task } else { &stage.name };
-    let is_cached = cached > 0 && cached >= stage.tasks;
-    let detail = match stage.completed {
-        _ if is_cached && stage.tasks == 1 => "cached".to_owned(),
-        _ if is_cached => format!("{}, cached", count(stage.tasks, "task")),
-        _ if cached > 0 && state != "active" => {
-            format!("{} of {} cached", number(cached), number(stage.tasks))
-        }
-        _ if stage.tasks == 1 => state.to_owned(),
-        Some(completed) if completed < stage.tasks => {
-            format!("{} of {}", number(completed), count(stage.tasks, "task"))
-        }
-        _ => count(stage.tasks, "task"),
-    };
-    let label = format!("{name}: {state}, {detail}");
-    let done = stage.completed.unwrap_or(0);
-    let class = if icon == "bad" { "bad" } else { "ok" };
+    let name = plain(if stage.name.is_empty() { &stage.first_task } else { &stage.name });
+    let details = details(stage, state, cached);
+    let mut label = format!("{name}: {state}");
+    if details != [state] {
+        label += &format!(", {}", details.join(", "));
+    }
+    let amounts = [("ok", stage.completed), ("bad", stage.failed), ("off", stage.cancelled)];
     Node {
-        x,
-        y,
+        x: 0,
+        y: 0,
         icon,
-        name: shortened(name),
-        detail,
-        bar: Bar::new(&[(class, done)], stage.tasks, String::new()),
+        name: shortened(&name, NAME_LETTERS),
+        bar: Bar::new(&amounts.map(|(class, tasks)| (class, tasks.unwrap_or(0))), stage.tasks, String::new()),
         label,
-        is_cached,
+        details,
+        is_cached: cached > 0 && cached >= stage.tasks,
         first_task: stage.first_task.clone(),
     }
 }
@@ -139,30 +160,38 @@ impl Graph {
         if stages.len() < 2 || stages.len() > MAX_DRAWN {
             return None;
         }
-        let (columns, mut widest) = (columns(stages), 0u64);
-        let rows = rows(stages, &columns);
-        let place = |number: usize| {
-            let column = columns.get(number).copied().unwrap_or(0) as u64;
-            let row = rows.get(number).copied().unwrap_or(0) as u64;
-            (MARGIN + column * (NODE_WIDTH + COLUMN_GAP), MARGIN + row * (NODE_HEIGHT + ROW_GAP))
-        };
-        let (mut nodes, mut edges, mut height) = (Vec::new(), Vec::new(), 0u64);
+        let mut nodes = Vec::new();
         for (number, stage) in stages.iter().enumerate() {
-            let (x, y) = place(number);
-            (widest, height) = (widest.max(x + NODE_WIDTH), height.max(y + NODE_HEIGHT));
-            for other in &stage.after {
-                let (from_x, from_y) = place(*other as usize);
-                let (from_x, from_y) = (from_x + NODE_WIDTH, from_y + NODE_HEIGHT / 2);
-                let (to_y, half) = (y + NODE_HEIGHT / 2, (x.saturating_sub(from_x)) / 2);
-                let (near, far) = (from_x + half, x.saturating_sub(half));
-                edges.push(format!("M{from_x} {from_y}C{near} {from_y} {far} {to_y} {x} {to_y}"));
-            }
-            nodes.push(node(stage, cached.get(number).copied().unwrap_or(0), x, y));
+            nodes.push(node(stage, cached.get(number).copied().unwrap_or(0)));
         }
+        let most_lines = nodes.iter().map(|node| node.details.len()).max().unwrap_or(1);
+        let node_height = BARE_HEIGHT + LINE_HEIGHT * most_lines as u64;
+        let columns = columns(stages);
+        for ((node, column), row) in nodes.iter_mut().zip(&columns).zip(rows(stages, &columns)) {
+            node.x = MARGIN + *column as u64 * (NODE_WIDTH + COLUMN_GAP);
+            node.y = MARGIN + row as u64 * (node_height + ROW_GAP);
+        }
+        let mut edges = Vec::new();
+        for (stage, to) in stages.iter().zip(&nodes) {
+            for from in stage.after.iter().filter_map(|other| nodes.get(*other as usize)) {
+                edges.push(edge(from, to, node_height));
+            }
+        }
+        let width = nodes.iter().map(|node| node.x).max().unwrap_or(0) + NODE_WIDTH + MARGIN;
+        let height = nodes.iter().map(|node| node.y).max().unwrap_or(0) + node_height + MARGIN;
         // Keyboards visit the stages from left to right.
         nodes.sort_by_key(|node| (node.x, node.y));
-        Some(Graph { width: widest + MARGIN, height: height + MARGIN, nodes, edges })
+        Some(Graph { width, height, node_height, nodes, edges })
     }
+}
+
+/// A curve from the right side of a node to the left side of another one.
+fn edge(from: &Node, to: &Node, node_height: u64) -> String {
+    let from_x = from.x + NODE_WIDTH;
+    let from_y = from.y + node_height / 2;
+    let to_y = to.y + node_height / 2;
+    let middle = from_x.midpoint(to.x);
+    format!("M{from_x} {from_y}C{middle} {from_y} {middle} {to_y} {} {to_y}", to.x)
 }
 
 #[cfg(test)]
@@ -175,6 +204,8 @@ mod tests {
             first_task: "t1".to_owned(),
             tasks: 2,
             completed: Some(1),
+            failed: Some(0),
+            cancelled: Some(0),
             state: "active".to_owned(),
             after: after.to_vec(),
         }
@@ -195,8 +226,23 @@ mod tests {
     }
 
     #[test]
+    fn stage_has_its_counts_in_words() {
+        for (state, tasks, [completed, failed, cancelled], expected) in [
+            ("cancelled", 3, [2, 0, 1].map(Some), "2 completed; 1 cancelled"),
+            ("failed", 80, [79, 1, 0].map(Some), "79 completed; 1 failed"),
+            ("failed", 80, [10, 1, 0].map(Some), "10 of 80 completed; 1 failed"),
+            ("cancelled", 5, [0, 0, 5].map(Some), "5 cancelled"),
+            ("waiting", 5, [0, 0, 0].map(Some), "5 tasks, waiting"),
+            ("failed", 2_000, [None; 3], "2,000 tasks; some failed"),
+        ] {
+            let stage = StageStatus { tasks, completed, failed, cancelled, ..stage("a", &[]) };
+            assert_eq!(details(&stage, state, 0).join("; "), expected);
+        }
+    }
+
+    #[test]
     fn long_name_keeps_both_ends() {
-        let node = node(&stage("test_payment_gateway_eu_west_primary", &[]), 0, 0, 0);
+        let node = node(&stage("test_payment_gateway_eu_west_primary", &[]), 0);
         assert_eq!((node.name.as_str(), node.is_full()), ("test_payme…st_primary", true));
     }
 

@@ -5,14 +5,14 @@ mod table;
 mod workers;
 
 use askama::Template;
-use axum::extract::{Path, Query};
+use axum::extract::Path;
 use axum::response::Response;
 use grey_api::reruns::JobSet;
-use grey_api::{Contradiction, JobStages, JobStatus, TaskList, TaskStatus, calls};
+use grey_api::{Contradiction, JobStages, JobStatus, TaskList, calls};
 use serde::Deserialize;
 
 use self::results::Results;
-use self::table::Table;
+use self::table::FirstRuns;
 use self::workers::Workers;
 use crate::bar::{Bar, progress};
 use crate::chart::{self, Chart};
@@ -21,8 +21,10 @@ use crate::failures::{self, Failures};
 use crate::gpus::{self, GpuGroup};
 use crate::graph::Graph;
 use crate::jobs::{state_of, summary, title_of, without_spares};
+use crate::output::Shown;
+use crate::query::Query;
 use crate::session::{Failure, Session, filled, id};
-use crate::tasks::{self, TaskRow};
+use crate::tasks::TaskRow;
 use crate::text::{Moment, duration, encoded, grey, now_ms, number};
 
 /// Tasks on a page.
@@ -48,34 +50,6 @@ pub(crate) struct JobQuery {
     state: String,
     /// The first task of the page.
     from: String,
-}
-
-/// The task whose output a page shows.
-pub(crate) struct Shown {
-    pub(crate) task: String,
-    pub(crate) title: String,
-    pub(crate) has_ended: bool,
-    /// Bytes of standard output and standard error, once they are known.
-    pub(crate) stdout_bytes: Option<u64>,
-    pub(crate) stderr_bytes: Option<u64>,
-}
-
-impl Shown {
-    pub(crate) fn new(task: &TaskStatus) -> Shown {
-        let result = task.last_result().filter(|_| task.ended());
-        Shown {
-            task: task.id.clone(),
-            title: tasks::title_of(task),
-            has_ended: task.ended(),
-            stdout_bytes: result.map(|result| result.stdout.size_bytes),
-            stderr_bytes: result.map(|result| result.stderr.size_bytes),
-        }
-    }
-
-    /// Whether to show standard error first, because there is nothing else.
-    pub(crate) fn begins_with_stderr(&self) -> bool {
-        self.stdout_bytes == Some(0) && self.stderr_bytes.is_some_and(|bytes| bytes > 0)
-    }
 }
 
 #[derive(Template)]
@@ -109,7 +83,7 @@ struct JobPage {
     rows: Vec<TaskRow>,
     next: Option<String>,
     results: Results,
-    table: Option<Table>,
+    runs: Option<FirstRuns>,
     workers: Option<Workers>,
     /// The idempotency key of this page's forms.
     key: String,
@@ -117,7 +91,7 @@ struct JobPage {
 }
 
 impl JobPage {
-    fn title(&self) -> &str {
+    fn title(&self) -> String {
         title_of(&self.job)
     }
 
@@ -254,6 +228,7 @@ pub(crate) async fn show(
     }
     let graph = Graph::new(&stages.stages, &timeline.cached);
     let results = Results::of(&session, &job, &stages.stages, &list.tasks).await?;
+    let runs = FirstRuns::of(&session, &job, &set, &list.tasks).await;
     let needed = without_spares(job.clone());
     let tasks_command = match query.state.as_str() {
         "" => grey(&["task", "list", "--job", &job.id]),
@@ -287,7 +262,7 @@ pub(crate) async fn show(
         rows: list.tasks.iter().map(TaskRow::new).collect(),
         next,
         results,
-        table: Table::of(&session, &list.tasks).await,
+        runs,
         workers: Workers::new(&timeline),
         key: format!("page-{}-{}", job.id, now_ms()),
         tasks_command,

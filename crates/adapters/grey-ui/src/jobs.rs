@@ -1,16 +1,19 @@
 //! The first page: jobs, newest first, with a search and filters.
 
+use std::collections::BTreeSet;
+
 use askama::Template;
-use axum::extract::Query;
 use axum::response::{IntoResponse, Redirect, Response};
-use grey_api::{Call, JobList, JobStatus, Right, calls, queries};
-use serde::Deserialize;
+use grey_api::{ErrorCode, JobStatus, Right, calls};
+use grey_io::escapes::plain;
 
 use crate::bar::{Bar, progress};
 use crate::chrome::{Chrome, page};
-use crate::labels::{self, with_label};
+use crate::filters::Filters;
+use crate::query::{Parameters, address};
 use crate::session::{Failure, Session, filled, id};
-use crate::text::{Moment, count, duration, encoded, grey, now_ms, number};
+use crate::text::{Moment, count, duration, grey_with, now_ms, number};
+use crate::{labels, tasks};
 
 /// Jobs on a page.
 const JOBS_SHOWN: usize = 50;
@@ -38,63 +41,6 @@ const STATES: [(&str, &str); 5] = [
     ("cancelled", "Cancelled"),
 ];
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct JobsQuery {
-    search: String,
-    state: String,
-    tenant: String,
-    label: String,
-    before: String,
-}
-
-impl JobsQuery {
-    /// The chosen filters as parameters of the API, which has the same names.
-    fn parameters(&self) -> Vec<(&'static str, &str)> {
-        let all = [
-            ("search", self.search.trim()),
-            ("state", self.state.as_str()),
-            ("tenant", self.tenant.as_str()),
-            ("label", self.label.as_str()),
-        ];
-        all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
-    }
-
-    /// The request for the jobs that pass the filters.
-    fn jobs(&self) -> Call<JobList, queries::Jobs> {
-        calls::list_jobs()
-            .search(filled(self.search.trim()))
-            .state(filled(&self.state))
-            .tenant(filled(&self.tenant))
-            .label(filled(&self.label))
-    }
-
-    /// The address of this page with another value of a filter.
-    fn with(&self, changed: &'static str, value: &str) -> String {
-        let kept = self.parameters().into_iter().filter(|(name, _)| *name != changed);
-        let all = kept.chain(Some((changed, value)).filter(|(_, value)| !value.is_empty()));
-        address("/ui", all)
-    }
-
-    fn command(&self) -> String {
-        let mut words = vec!["job".to_owned(), "list".to_owned()];
-        for (name, value) in self.parameters() {
-            match value.starts_with('-') {
-                true => words.push(format!("--{name}={value}")),
-                false => words.extend([format!("--{name}"), value.to_owned()]),
-            }
-        }
-        grey(&words.iter().map(String::as_str).collect::<Vec<_>>())
-    }
-}
-
-/// An address with parameters.
-fn address<'a>(path: &str, parameters: impl Iterator<Item = (&'static str, &'a str)>) -> String {
-    let parameters = parameters.map(|(name, value)| format!("{name}={}", encoded(value)));
-    let parameters = parameters.collect::<Vec<_>>().join("&");
-    if parameters.is_empty() { path.to_owned() } else { format!("{path}?{parameters}") }
-}
-
 /// The state of a job as an icon's name and a word.
 pub(crate) fn state_of(job: &JobStatus) -> (&'static str, &'static str) {
     match job.state.as_str() {
@@ -109,8 +55,8 @@ pub(crate) fn state_of(job: &JobStatus) -> (&'static str, &'static str) {
 }
 
 /// The name of a job, or else its command, or else its id.
-pub(crate) fn title_of(job: &JobStatus) -> &str {
-    job.title().unwrap_or(&job.id)
+pub(crate) fn title_of(job: &JobStatus) -> String {
+    plain(job.title().unwrap_or(&job.id))
 }
 
 /// A job without the tasks that its submitter did not need.
@@ -164,51 +110,89 @@ struct Group {
     /// The newest job, with the sums of all.
     job: JobStatus,
     jobs: u64,
-    /// Their different targets, newest first.
+    /// The first of their different targets, newest first.
     targets: Vec<String>,
+    all_targets: BTreeSet<String>,
 }
 
-/// A row for each job, or for each group unless the query names one, and the job before which the next page begins.
-async fn rows(session: &Session, query: &JobsQuery) -> Result<(Vec<JobRow>, Option<String>), Failure> {
-    fn key(job: &JobStatus) -> Option<(&String, &String, &String, Option<&String>)> {
-        job.labels.get(GROUP_LABEL).map(|group| (&job.tenant, &job.name, group, job.labels.get(UNIT_LABEL)))
+impl Group {
+    fn new(job: JobStatus) -> Group {
+        let targets = Vec::from_iter(job.labels.get(TARGET_LABEL).cloned());
+        Group { job, jobs: 1, all_targets: targets.iter().cloned().collect(), targets }
     }
-    let is_grouped = !query.label.starts_with(&format!("{GROUP_LABEL}="));
-    let (mut groups, mut read) = (Vec::<Group>::new(), 0);
-    let mut next = Some(query.before.clone()).filter(|before| !before.is_empty());
+
+    /// Whether a job shares this row.
+    fn has(&self, job: &JobStatus) -> bool {
+        let own = &self.job;
+        own.labels.contains_key(GROUP_LABEL)
+            && own.tenant == job.tenant
+            && own.name == job.name
+            && [GROUP_LABEL, UNIT_LABEL].iter().all(|key| own.labels.get(*key) == job.labels.get(*key))
+    }
+
+    fn add(&mut self, job: &JobStatus) {
+        add_to_group(&mut self.job, job);
+        self.jobs += 1;
+        if let Some(target) = job.labels.get(TARGET_LABEL)
+            && self.all_targets.insert(target.clone())
+            && self.targets.len() < LABELS_SHOWN
+        {
+            self.targets.push(target.clone());
+        }
+    }
+
+    /// The filters that find its jobs among those that pass the given ones.
+    fn filters(&self, given: &Filters) -> Filters {
+        let job = &self.job;
+        let mut filters =
+            Filters { name: Some(job.name.clone()), tenant: job.tenant.clone(), ..given.clone() };
+        for key in [GROUP_LABEL, UNIT_LABEL] {
+            if let Some(value) = job.labels.get(key) {
+                filters = filters.with_label(&format!("{key}={value}"));
+            }
+        }
+        filters
+    }
+}
+
+/// A row for each job, or for each group unless the filters name one, and the job before which the next page begins.
+async fn rows(
+    session: &Session,
+    filters: &Filters,
+    before: Option<&str>,
+) -> Result<(Vec<JobRow>, Option<String>), Failure> {
+    let is_grouped = !filters.labels.iter().any(|label| label.starts_with(&format!("{GROUP_LABEL}=")));
+    let mut groups = Vec::<Group>::new();
+    let mut read = 0;
+    let mut next = before.map(str::to_owned);
     'pages: loop {
         let limit = if read == 0 { JOBS_SHOWN } else { JOBS_READ };
-        let list = session.call(query.jobs().limit(limit as u64).before(next.as_deref())).await?;
+        let list = session.call(filters.jobs().limit(limit as u64).before(next.as_deref())).await?;
         let is_last = list.next.is_none() || list.jobs.is_empty();
         for job in list.jobs.into_iter().map(without_spares) {
-            let (own, id, target) =
-                (key(&job).filter(|_| is_grouped), job.id.clone(), job.labels.get(TARGET_LABEL).cloned());
-            if let Some(group) = groups.iter_mut().find(|group| own.is_some() && key(&group.job) == own) {
-                add_to_group(&mut group.job, &job);
-                group.jobs += 1;
-                group.targets.extend(
-                    target.filter(|target| {
-                        group.targets.len() < LABELS_SHOWN && !group.targets.contains(target)
-                    }),
-                );
+            let id = job.id.clone();
+            if is_grouped && let Some(group) = groups.iter_mut().find(|group| group.has(&job)) {
+                group.add(&job);
             } else if groups.len() < JOBS_SHOWN && read < 2 * JOBS_READ {
-                groups.push(Group { job, jobs: 1, targets: Vec::from_iter(target) });
+                groups.push(Group::new(job));
             } else {
                 break 'pages;
             }
-            (next, read) = (Some(id), read + 1);
+            next = Some(id);
+            read += 1;
         }
         next = list.next;
         if is_last || read == groups.len() || read >= MAX_GROUPED_JOBS {
             break;
         }
     }
-    Ok((groups.into_iter().map(JobRow::new).collect(), next))
+    Ok((groups.into_iter().map(|group| JobRow::new(group, filters)).collect(), next))
 }
 
 struct JobRow {
     /// The job, or the newest one of a group with the sums of all.
     job: JobStatus,
+    is_group: bool,
     address: String,
     /// The id of the job, or the number of jobs.
     which: String,
@@ -220,45 +204,92 @@ struct JobRow {
     took: String,
     created: Moment,
     labels: Vec<(String, String)>,
+    /// The labels that the row has no room for, in words.
+    more_labels: Option<String>,
 }
 
 impl JobRow {
-    fn new(Group { job, jobs, targets }: Group) -> JobRow {
-        let (address, which) = match job.labels.get(GROUP_LABEL).filter(|_| jobs > 1) {
-            Some(group) => {
-                let label = format!("{GROUP_LABEL}={group}");
-                (
-                    address("/ui", [("search", job.name.as_str()), ("label", label.as_str())].into_iter()),
-                    count(jobs, "job"),
-                )
+    fn new(group: Group, filters: &Filters) -> JobRow {
+        let job = &group.job;
+        let is_group = group.jobs > 1;
+        let mut labels = labels::shown(job, filters);
+        let mut hidden = labels.len().saturating_sub(LABELS_SHOWN);
+        let mut noun = "more label";
+        labels.truncate(LABELS_SHOWN);
+        // The jobs of a build differ in their targets, which say more than the labels that they share.
+        if !group.targets.is_empty() && job.labels.contains_key(GROUP_LABEL) {
+            labels.clear();
+            for target in &group.targets {
+                labels
+                    .push((filters.with_label(&format!("{TARGET_LABEL}={target}")).address(), plain(target)));
             }
-            None => (format!("/ui/jobs/{}", job.id), job.id.clone()),
-        };
-        let (icon, state) = state_of(&job);
+            hidden = group.all_targets.len() - labels.len();
+            noun = "more target";
+        }
+        let (icon, state) = state_of(job);
         let end_ms = job.ended_at_ms.unwrap_or_else(now_ms);
         JobRow {
-            address,
-            which,
+            is_group,
+            address: if is_group { group.filters(filters).address() } else { format!("/ui/jobs/{}", job.id) },
+            which: if is_group { count(group.jobs, "job") } else { job.id.clone() },
             icon,
             state,
             bar: progress(&job.counts, job.tasks.into()),
-            summary: summary(&job),
+            summary: summary(job),
             took: duration(end_ms.saturating_sub(job.created_at_ms)),
             created: Moment::new(job.created_at_ms),
-            labels: if targets.is_empty() || !job.labels.contains_key(GROUP_LABEL) {
-                labels::shown(&job).into_iter().take(LABELS_SHOWN).collect()
-            } else {
-                targets
-                    .into_iter()
-                    .map(|target| (with_label(&format!("{TARGET_LABEL}={target}")), target))
-                    .collect()
-            },
-            job,
+            labels,
+            more_labels: (hidden > 0).then(|| count(hidden as u64, noun)),
+            job: group.job,
         }
     }
+}
 
-    fn title(&self) -> &str {
-        title_of(&self.job)
+/// The job or the task whose id a search is.
+struct Named {
+    address: String,
+    icon: &'static str,
+    title: String,
+    /// Such as `Task t5`.
+    which: String,
+    state: &'static str,
+}
+
+/// A text such as `t5` may be an id or a part of a name, so the page offers this beside the jobs that contain it.
+async fn named(session: &Session, search: &str) -> Result<Option<Named>, Failure> {
+    let found = if id(search, 'j', "job").is_ok() {
+        session.call(calls::get_job(search)).await.map(|job| {
+            let (icon, state) = state_of(&job);
+            let which = format!("Job {}", job.id);
+            Named { address: format!("/ui/jobs/{}", job.id), icon, title: title_of(&job), which, state }
+        })
+    } else if id(search, 't', "task").is_ok() {
+        session.call(calls::get_task(search)).await.map(|task| {
+            let (icon, state) = tasks::state_of(&task.state);
+            let which = format!("Task {}", task.id);
+            Named {
+                address: format!("/ui/tasks/{}", task.id),
+                icon,
+                title: tasks::title_of(&task),
+                which,
+                state,
+            }
+        })
+    } else {
+        return Ok(None);
+    };
+    match found {
+        Ok(found) => Ok(Some(found)),
+        // No job or task has this id, or none can have it, such as `t007`.
+        Err(Failure(problem))
+            if matches!(
+                problem.code,
+                ErrorCode::NotFound | ErrorCode::NotRetained | ErrorCode::InvalidRequest
+            ) =>
+        {
+            Ok(None)
+        }
+        Err(failure) => Err(failure),
     }
 }
 
@@ -266,10 +297,11 @@ impl JobRow {
 #[template(path = "jobs.html")]
 struct JobsPage {
     chrome: Chrome,
-    query: JobsQuery,
+    chosen: Filters,
     /// Address, name and whether it is chosen.
     states: Vec<(String, &'static str, bool)>,
     tenants: Vec<String>,
+    named: Option<Named>,
     rows: Vec<JobRow>,
     /// The address of the next page.
     next: Option<String>,
@@ -277,65 +309,35 @@ struct JobsPage {
     command: String,
 }
 
-/// Where a search leads that names a job or a task.
-fn named(search: &str) -> Option<String> {
-    let search = search.trim();
-    let job = id(search, 'j', "job").ok().map(|job| format!("/ui/jobs/{job}"));
-    job.or_else(|| id(search, 't', "task").ok().map(|task| format!("/ui/tasks/{task}")))
-}
-
 /// `GET /ui`.
-pub(crate) async fn list(session: Session, Query(query): Query<JobsQuery>) -> Result<Response, Failure> {
-    if let Some(found) = named(&query.search) {
-        return Ok(Redirect::to(&found).into_response());
-    }
+pub(crate) async fn list(session: Session, parameters: Parameters) -> Result<Response, Failure> {
+    let filters = Filters::new(&parameters);
+    let before = parameters.last("before").and_then(filled);
     let user = session.user().await?;
     if !user.may(Right::ReadWork) {
         return Ok(Redirect::to("/ui/audit").into_response());
     }
-    let tenants = async {
-        let list = session.call(calls::list_tenants()).await?;
-        Ok::<Vec<String>, Failure>(
-            list.tenants.into_iter().map(|tenant| tenant.name).take(MAX_TENANTS).collect(),
-        )
-    };
-    let ((rows, next), tenants) = tokio::try_join!(rows(&session, &query), tenants)?;
-    let next = next
-        .map(|before| address("/ui", query.parameters().into_iter().chain([("before", before.as_str())])));
+    let ((rows, next), tenants, named) = tokio::try_join!(
+        rows(&session, &filters, before),
+        session.call(calls::list_tenants()),
+        named(&session, &filters.search),
+    )?;
+    let tenants = Vec::from_iter(tenants.tenants.into_iter().map(|tenant| tenant.name).take(MAX_TENANTS));
+    let next = next.map(|before| address("/ui", &[filters.parameters(), vec![("before", &before)]].concat()));
     // Older pages do not change, except for jobs that end.
     let mut chrome = Chrome::new("Jobs", "jobs", user).live("/ui/live");
-    chrome.search.clone_from(&query.search);
+    chrome.filters = filters.clone();
     Ok(page(&JobsPage {
-        states: STATES.map(|(state, name)| (query.with("state", state), name, state == query.state)).to_vec(),
+        states: STATES
+            .map(|(state, name)| (filters.with_state(state).address(), name, state == filters.state))
+            .to_vec(),
         tenants: if tenants.len() > 1 { tenants } else { Vec::new() },
+        named: named.filter(|named| rows.iter().all(|row| row.address != named.address)),
         rows,
         next,
-        has_filter: !query.parameters().is_empty() || !query.before.is_empty(),
-        command: query.command(),
+        has_filter: !filters.parameters().is_empty() || before.is_some(),
+        command: grey_with(&["job", "list"], filters.options()),
         chrome,
-        query,
+        chosen: filters,
     }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn filters_become_address_and_command() {
-        let query =
-            JobsQuery { search: " a&b ".to_owned(), state: "failed".to_owned(), ..JobsQuery::default() };
-        assert_eq!(query.with("state", ""), "/ui?search=a%26b");
-        assert_eq!(query.with("state", "active"), "/ui?search=a%26b&state=active");
-        assert_eq!(query.command(), "grey job list --search 'a&b' --state failed");
-        let query = JobsQuery { search: "-x".to_owned(), ..JobsQuery::default() };
-        assert_eq!(query.command(), "grey job list --search=-x");
-    }
-
-    #[test]
-    fn search_for_id_leads_to_its_page() {
-        assert_eq!(named(" j17 ").as_deref(), Some("/ui/jobs/j17"));
-        assert_eq!(named("t4").as_deref(), Some("/ui/tasks/t4"));
-        assert_eq!(named("j17x"), None);
-    }
 }

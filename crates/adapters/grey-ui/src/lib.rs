@@ -5,7 +5,6 @@
 #![warn(missing_docs)]
 
 mod actions;
-mod ansi;
 mod assets;
 mod attention;
 mod audit;
@@ -13,8 +12,10 @@ mod bar;
 mod chart;
 mod chrome;
 mod cluster;
+mod compare;
 mod content;
 mod failures;
+mod filters;
 mod frame;
 mod gpus;
 mod graph;
@@ -23,6 +24,8 @@ mod jobs;
 mod labels;
 mod live;
 mod login;
+mod output;
+mod query;
 mod resources;
 mod session;
 mod task;
@@ -39,7 +42,7 @@ use axum::response::Redirect;
 use axum::routing::{get, post};
 pub use frame::set_session_cookie;
 use grey_api::InProcessApi;
-pub use login::own_page;
+pub use login::{login_failed, own_page};
 
 /// The most bytes of a form.
 const FORM_BYTES: usize = 16 * 1024;
@@ -72,6 +75,7 @@ pub fn pages(api: Api) -> Router {
         .route("/ui/tasks/{id}/logs", get(content::logs))
         .route("/ui/tasks/{id}/outputs/{number}", get(content::output))
         .route("/ui/tasks/{id}/proof", get(content::proof))
+        .route("/ui/compare", get(compare::show))
         .route("/ui/cluster", get(cluster::show))
         .route("/ui/tenants", get(tenants::show))
         .route("/ui/audit", get(audit::list))

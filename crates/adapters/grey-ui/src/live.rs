@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::extract::{Path, Query};
+use axum::extract::Path;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
@@ -12,6 +12,7 @@ use grey_api::{Body, Call, calls};
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use crate::query::Query;
 use crate::session::{Failure, Session, id};
 
 /// The shortest time between 2 messages to a page, however much happens.

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use askama::Template;
-use axum::extract::{Form, FromRequest, Query, Request, State};
+use axum::extract::{Form, FromRequest, Request, State};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use grey_api::{ErrorCode, Problem};
 use serde::Deserialize;
 
 use crate::Api;
 use crate::chrome::page;
-use crate::frame::set_session_cookie;
+use crate::frame::{guarded, set_session_cookie};
+use crate::query::Query;
 use crate::session::{Failure, Session, host, is_token};
 
 #[derive(Template)]
@@ -49,6 +51,17 @@ pub fn own_page(next: &str) -> &str {
 pub(crate) async fn form(State(api): State<Arc<Api>>, Query(query): Query<LoginQuery>) -> Response {
     let problem = query.ended.then(|| "Your session has ended. Log in again.".to_owned());
     page(&LoginPage { next: own_page(&query.next).to_owned(), problem, providers: api.providers.clone() })
+}
+
+#[derive(Template)]
+#[template(path = "login_failed.html")]
+struct LoginFailedPage<'a> {
+    reason: &'a str,
+}
+
+/// A page with the reason why a login through an identity provider has failed.
+pub fn login_failed(status: StatusCode, reason: &str) -> Response {
+    guarded((status, page(&LoginFailedPage { reason })).into_response())
 }
 
 /// `POST /ui/login`.

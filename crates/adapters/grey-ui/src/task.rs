@@ -8,10 +8,13 @@ use axum::response::Response;
 use grey_api::{JobStatus, TaskExplanation, TaskProvenance, TaskStatus, calls};
 use grey_io::shell::shell_line;
 use grey_proof::{Evidence, Proof, RootFile};
+use serde::Deserialize;
 
 use crate::chart::{self, Chart};
 use crate::chrome::{Chrome, page};
-use crate::job::{Shown, may_rerun_part};
+use crate::job::may_rerun_part;
+use crate::output::Shown;
+use crate::query::Query;
 use crate::resources::{self, ResourceRow};
 use crate::session::{Failure, Session, id};
 use crate::tasks::{File, further, state_of, title_of};
@@ -22,6 +25,13 @@ use crate::timeline::Timeline;
 const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 /// Files that a page lists.
 const FILES_SHOWN: usize = 100;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct TaskQuery {
+    /// The attempt whose output the page shows; by default the latest.
+    attempt: Option<u32>,
+}
 
 /// A proof that this server has checked.
 pub(crate) struct Checked {
@@ -110,8 +120,23 @@ fn waits(found: &TaskExplanation) -> Vec<String> {
     sentences
 }
 
+/// The output of the chosen attempt. A task that never began has none.
+async fn shown(session: &Session, task: &TaskStatus, attempt: Option<u32>) -> Option<Shown> {
+    if let Some(attempt) = attempt
+        && (1..task.attempt).contains(&attempt)
+    {
+        let result = session.call(calls::get_task_result(&task.id).attempt(attempt)).await.ok();
+        return Some(Shown::of_earlier(task, attempt, result.as_ref()));
+    }
+    (task.attempt > 0 || !task.ended()).then(|| Shown::new(task))
+}
+
 /// `GET /ui/tasks/{id}`.
-pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<Response, Failure> {
+pub(crate) async fn show(
+    session: Session,
+    Path(task): Path<String>,
+    Query(query): Query<TaskQuery>,
+) -> Result<Response, Failure> {
     let id_of_task = id(&task, 't', "task")?;
     let (user, task) = tokio::try_join!(session.user(), session.call(calls::get_task(id_of_task)))?;
     let explained = async {
@@ -141,7 +166,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
     let title = title_of(&task);
     let may_cancel = session.may_cancel(&user, &job).await?;
     let mut chrome = Chrome::new(format!("{title} {}", state.to_lowercase()), "jobs", user);
-    if !task.ended() {
+    if !task.ended() || task.stopping {
         chrome = chrome.live(format!("/ui/jobs/{}/live", job.id));
     }
     let result = task.result.as_ref().filter(|_| task.ended());
@@ -165,7 +190,7 @@ pub(crate) async fn show(session: Session, Path(task): Path<String>) -> Result<R
         charts: asked.map(|asked| chart::of_task(&usage, asked, task.usage.is_some())).unwrap_or_default(),
         resources: asked.map(|asked| resources::rows(asked, result, task.gpu.as_deref())).unwrap_or_default(),
         facts: item.into_iter().chain(asked.into_iter().flat_map(resources::facts)).collect(),
-        shown: (task.attempt > 0 || !task.ended()).then(|| Shown::new(&task)),
+        shown: shown(&session, &task, query.attempt).await,
         files,
         more_files: further(more_files),
         proof,

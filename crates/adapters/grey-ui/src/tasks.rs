@@ -1,6 +1,8 @@
 //! Rows of tasks, and the output files of a task.
 
+use grey_api::items::label;
 use grey_api::{FileStatus, TaskResult, TaskStatus};
+use grey_io::escapes::plain;
 use grey_io::shell::shell_line;
 use grey_proof::DIRECTORY_MARK;
 
@@ -23,14 +25,27 @@ pub(crate) fn state_of(state: &str) -> (&'static str, &'static str) {
 
 /// The name of a task, or its command if it has none.
 pub(crate) fn title_of(task: &TaskStatus) -> String {
-    let name = task.name.trim();
-    if !name.is_empty() {
-        return name.to_owned();
+    let name = plain(&task.name);
+    if !name.trim().is_empty() {
+        return name.trim().to_owned();
     }
     match task.filled_command.as_deref().unwrap_or(&task.command) {
         [] => task.id.clone(),
         command => cut(&shell_line(command), COMMAND_LETTERS),
     }
+}
+
+/// The person who has cancelled a task, as `grey task status` names them.
+pub(crate) fn cancelled_by(task: &TaskStatus) -> Option<&str> {
+    task.cancellation.as_ref()?.by.as_deref()
+}
+
+/// The reason for the state of a task, or an empty text if the state says it all.
+pub(crate) fn reason_of(task: &TaskStatus) -> String {
+    let mut parts = Vec::new();
+    parts.extend(cancelled_by(task).map(|person| format!("cancelled by {person}")));
+    parts.extend(task.reason.clone());
+    parts.join("; ")
 }
 
 /// A task in a list.
@@ -56,11 +71,11 @@ impl TaskRow {
             state,
             title: match &task.item {
                 Some(item) => {
-                    format!("{} · {}", title_of(task), cut(&grey_api::items::label(item), COMMAND_LETTERS))
+                    format!("{} · {}", title_of(task), cut(&plain(&label(item)), COMMAND_LETTERS))
                 }
                 None => title_of(task),
             },
-            reason: task.reason.as_deref().map(|reason| cut(reason, 200)).unwrap_or_default(),
+            reason: cut(&reason_of(task), 200),
             took: match result {
                 Some(result) if result.cached_from.is_some() => "cached".to_owned(),
                 result => result.map(|result| duration(result.duration_us / 1_000)).unwrap_or_default(),

@@ -100,12 +100,45 @@ pub(crate) fn grey(words: &[&str]) -> String {
     shell_line(&words)
 }
 
+/// A `grey` command with further words, such as options.
+pub(crate) fn grey_with(command: &[&str], more: Vec<String>) -> String {
+    let mut words = command.to_vec();
+    words.extend(more.iter().map(String::as_str));
+    grey(&words)
+}
+
+/// A text with a capital first letter.
+pub(crate) fn capitalised(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
+}
+
 /// The beginning of a text, with a mark if it goes on.
 pub(crate) fn cut(text: &str, most_letters: usize) -> String {
     match text.char_indices().nth(most_letters) {
         None => text.to_owned(),
         Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default().trim_end()),
     }
+}
+
+/// A text without its middle, if it is too long. Names often differ only at their end, and an output ends with its result.
+pub(crate) fn shortened(text: &str, most_letters: usize) -> String {
+    let letters = text.chars().count();
+    if letters <= most_letters {
+        return text.to_owned();
+    }
+    let half = most_letters / 2;
+    text.chars().take(half).chain(['…']).chain(text.chars().skip(letters - half)).collect()
+}
+
+/// The last lines of a text that are not empty, within a number of bytes.
+pub(crate) fn last_lines(text: &str, most_lines: usize, most_bytes: usize) -> String {
+    let mut from = text.len().saturating_sub(most_bytes);
+    while !text.is_char_boundary(from) {
+        from += 1;
+    }
+    let lines: Vec<&str> = text.get(from..).unwrap_or_default().trim_end().lines().collect();
+    lines.get(lines.len().saturating_sub(most_lines)..).unwrap_or_default().join("\n")
 }
 
 #[cfg(test)]
@@ -135,6 +168,13 @@ mod tests {
         let line = grey(&["job", "list", "--search", "it's $HOME; rm <b>"]);
         assert_eq!(line, r"grey job list --search 'it'\''s $HOME; rm <b>'");
         assert_eq!(shell_line(&[String::new(), "a=b".to_owned()]), "'' a=b");
+    }
+
+    #[test]
+    fn last_lines_begin_between_letters() {
+        assert_eq!(last_lines("a\nb\nc\n\n", 2, 100), "b\nc");
+        assert_eq!(last_lines("ääää", 2, 3), "ä");
+        assert_eq!(last_lines("", 2, 3), "");
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! The attempts of a task on a common scale of time.
 
-use grey_api::{JobStatus, TaskResult, TaskStatus, calls};
+use grey_api::{JobStatus, StoppedAttempt, TaskResult, TaskStatus, calls};
 
 use crate::failures::outcome;
 use crate::session::{Failure, Session};
-use crate::text::{Moment, duration, now_ms};
+use crate::tasks::cancelled_by;
+use crate::text::{Moment, duration, now_ms, size};
 
 /// The most attempts that a page shows, latest first.
 const MAX_ATTEMPTS: u32 = 20;
@@ -83,6 +84,25 @@ fn row(number: u32, result: Option<&TaskResult>, state: Option<&str>) -> Attempt
     }
 }
 
+/// Says who has stopped the latest attempt of a cancelled task, and how far it had got.
+fn note_cancel(row: &mut AttemptRow, task: &TaskStatus) {
+    row.icon = "off";
+    row.outcome = match cancelled_by(task) {
+        Some(person) => format!("Cancelled by {person}"),
+        None => "Cancelled".to_owned(),
+    };
+    if let Some(stopped) = stopped(task) {
+        row.started = Some(Moment::new(stopped.started_at_ms));
+        row.took = duration(stopped.duration_us / 1_000);
+        row.memory = size(stopped.peak_memory_bytes);
+        row.worker = stopped.node.clone().unwrap_or_default();
+    }
+}
+
+fn stopped(task: &TaskStatus) -> Option<&StoppedAttempt> {
+    task.cancellation.as_ref()?.stopped.as_ref()
+}
+
 impl Timeline {
     /// Reads the results of a task's attempts.
     pub(crate) async fn of(
@@ -112,7 +132,9 @@ impl Timeline {
     ) -> Timeline {
         let end = |result: &TaskResult| result.started_at_ms + result.duration_us / 1_000;
         let found = || results.iter().filter_map(|(_, result)| result.as_ref());
-        let until_ms = if task.ended() { found().map(end).max().unwrap_or(now_ms) } else { now_ms };
+        let stopped_ms = stopped(task).map(|stopped| stopped.started_at_ms + stopped.duration_us / 1_000);
+        let until_ms =
+            if task.ended() { found().map(end).chain(stopped_ms).max().unwrap_or(now_ms) } else { now_ms };
         let rows = results.iter().map(|(number, result)| {
             let state = (*number == task.attempt).then_some(task.state.as_str());
             let mut row = row(*number, result.as_ref(), state);
@@ -122,6 +144,16 @@ impl Timeline {
                     let started_ms = now_ms.saturating_sub(running_ms);
                     row.started = Some(Moment::new(started_ms));
                     (row.start, row.length) = place(created_ms, until_ms, started_ms, running_ms);
+                }
+            }
+            // An attempt with another outcome had finished before its task was cancelled.
+            if state == Some("cancelled")
+                && result.as_ref().is_none_or(|result| result.outcome == "cancelled")
+            {
+                note_cancel(&mut row, task);
+                if let Some(stopped) = stopped(task) {
+                    (row.start, row.length) =
+                        place(created_ms, until_ms, stopped.started_at_ms, stopped.duration_us / 1_000);
                 }
             }
             if let Some(result) = result {

@@ -1,5 +1,6 @@
 //! The end of an attempt or a job, in words.
 
+pub use grey_api::outcome::failure;
 use grey_api::{JobStatus, NoteKind, TaskResult};
 
 use crate::{NoticeKind, Reporter, harmless, units};
@@ -9,15 +10,6 @@ pub const STOPPING: &str = "cancelled tasks are still stopping, for at most thei
 /// Whether a job has only cancelled tasks left, which still run on their workers.
 pub fn is_stopping(job: &JobStatus) -> bool {
     !job.ended && job.counts.pending + job.counts.assigned + job.counts.running == 0
-}
-
-/// Why an attempt failed, in a few words.
-pub fn failure(outcome: &str, exit_code: u8) -> String {
-    match outcome {
-        "exited" => format!("exit code {exit_code}"),
-        "signaled" => format!("signal {}", exit_code.saturating_sub(128)),
-        other => other.replace('_', " "),
-    }
 }
 
 /// How an attempt ended, in words.

@@ -9,13 +9,17 @@ mod code_login;
 pub mod comparison;
 mod diagnosis;
 mod exec;
+pub mod figures;
 mod form;
 pub mod health;
 pub mod items;
+pub mod limits;
 pub mod metrics;
 mod next_task;
 mod openapi;
+pub mod outcome;
 mod problem;
+pub mod recent_runs;
 pub mod reruns;
 pub mod result_table;
 mod rights;
@@ -54,9 +58,9 @@ pub use problem::{ErrorCode, Problem, Reason};
 pub use rights::{Right, Role, UnknownRole};
 pub use types::access::{
     FeatureLevelRaised, JoinTokenCreated, JoinTokenList, JoinTokenRequest, JoinTokenStatus,
-    LeadershipTransferred, LeastIsolation, MemberList, MemberRequest, NodeList, NodeStatus, ServiceHalfLife,
-    TenantAliases, TenantDefaults, TenantList, TenantMember, TenantRequest, TenantRoom, TenantStatus,
-    TokenCreated, TokenList, TokenRequest, TokenStatus, TransferRequest, WidestNetwork,
+    LeadershipTransferred, LeastIsolation, MemberList, MemberRequest, NodeList, NodeStatus, RunningWork,
+    ServiceHalfLife, TenantAliases, TenantDefaults, TenantList, TenantMember, TenantRequest, TenantRoom,
+    TenantStatus, TokenCreated, TokenList, TokenRequest, TokenStatus, TransferRequest, WidestNetwork,
 };
 pub use types::audit::{AuditEntry, AuditList};
 pub use types::blobs::{BlobCreated, BlobPart, BlobParts, BlobQuery, BlobsCreated, BlobsMissing};

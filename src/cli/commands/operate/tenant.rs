@@ -18,7 +18,7 @@ use super::disconnect::{DISCONNECT_EXAMPLES, DisconnectArguments, tolerated};
 use super::permissions::{Permission, entering_line, ownership_line};
 use super::status::{isolated, networked};
 use super::tenant_quota::{
-    LimitArguments, QUOTA_EXAMPLES, QuotaArguments, guarantee_text, limits_text, parts_text,
+    LimitArguments, QUOTA_EXAMPLES, QuotaArguments, devices_text, guarantee_text, limits_text, parts_text,
 };
 use super::tenant_trust::{OWNERS_EXAMPLES, OwnersArguments, USER_EXAMPLES, UserArguments, trust_lines};
 use super::tenant_usage::{self, FairnessArguments, UsageArguments};
@@ -198,9 +198,9 @@ fn described(tenant: &TenantStatus) -> String {
         tenant.weight_milli,
         limits_text(&tenant.quota.in_force()),
         tenant.waiting_tasks(),
-        tenant.running_tasks.unwrap_or(tenant.held_tasks),
-        tenant.running_cpu_millicores.unwrap_or(tenant.used_cpu_millicores),
-        units::shown_size(tenant.running_memory_bytes.unwrap_or(tenant.used_memory_bytes)),
+        tenant.running().tasks,
+        tenant.running().cpu_millicores,
+        units::shown_size(tenant.running().memory_bytes),
         units::shown_size(stored.logs_bytes),
         units::shown_size(stored.results_bytes),
         units::shown_size(stored.inputs_bytes),
@@ -211,7 +211,8 @@ fn described(tenant: &TenantStatus) -> String {
         defaults.priority,
     );
     let guarantee = tenant.quota.guarantee.as_ref().map(guarantee_text).unwrap_or_default();
-    text + &guarantee
+    text + &devices_text(tenant)
+        + &guarantee
         + &tenant.quota_parts.as_ref().map(parts_text).unwrap_or_default()
         + &least
         + &widest
@@ -225,9 +226,9 @@ fn listed(tenants: &[TenantStatus]) -> String {
             standing(tenant),
             tenant.weight_milli.to_string(),
             tenant.waiting_tasks().to_string(),
-            tenant.running_tasks.unwrap_or(tenant.held_tasks).to_string(),
-            format!("{}m", tenant.running_cpu_millicores.unwrap_or(tenant.used_cpu_millicores)),
-            units::shown_size(tenant.running_memory_bytes.unwrap_or(tenant.used_memory_bytes)),
+            tenant.running().tasks.to_string(),
+            format!("{}m", tenant.running().cpu_millicores),
+            units::shown_size(tenant.running().memory_bytes),
             units::shown_size(
                 tenant
                     .stored

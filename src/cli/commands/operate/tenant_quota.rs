@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use grey_api::{Guarantee, GuaranteeRequest, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate};
+use grey_api::limits::{Limited, UNLIMITED};
+use grey_api::{
+    Guarantee, GuaranteeRequest, QuotaLimits, QuotaParts, QuotaRequest, SubmissionRate, TenantStatus,
+};
 use grey_client::error::Error;
 use grey_client::{harmless, units};
 
@@ -13,12 +16,6 @@ Examples:
   grey tenant quota team-a --guarantee cpu=64,gpu=8
   grey tenant quota team-a --queued 10000 --rate 500 --burst 5000
   grey tenant quota team-a --weight 2000 --rate none";
-
-/// The largest amount that a quota can name. No cluster has as much.
-const UNLIMITED: u64 = 1 << 48;
-
-/// The limit of waiting tasks that every tenant has.
-const MAX_QUEUED_TASKS: u64 = 2_000_000;
 
 /// A limit, or none.
 type Limit = Choice<u64>;
@@ -204,24 +201,34 @@ pub fn guarantee_text(guarantee: &Guarantee) -> String {
 
 /// The limits in force, in words.
 pub fn limits_text(limits: &QuotaLimits) -> String {
-    let within = |limit: Option<u64>| limit.filter(|limit| *limit < UNLIMITED);
-    let mut said: Vec<String> = Vec::new();
-    said.extend(within(limits.max_concurrent_tasks).map(|tasks| format!("{tasks} task(s) may run")));
-    said.extend(within(limits.max_cpu_units).map(|cpu| format!("{cpu}m of CPU")));
-    said.extend(within(limits.max_memory_bytes).map(|size| format!("{} of memory", units::shown_size(size))));
-    said.extend(
-        within(limits.max_storage_bytes).map(|size| format!("{} of storage", units::shown_size(size))),
-    );
-    let devices = limits.max_devices.iter().filter(|(_, count)| **count < UNLIMITED);
-    said.extend(devices.map(|(kind, count)| format!("{count} {kind}")));
-    said.extend(
-        limits.max_non_preemptible_tasks.map(|tasks| format!("{tasks} task(s) may be non-preemptible")),
-    );
-    let queued = limits.max_queued_tasks.filter(|queued| *queued < MAX_QUEUED_TASKS);
-    said.extend(queued.map(|queued| format!("{queued} task(s) may wait")));
-    said.extend(limits.max_tasks_per_second.map(|rate| format!("{rate} task(s) a second")));
-    said.extend(limits.max_burst_tasks.map(|burst| format!("{burst} at once")));
+    let mut said = Vec::new();
+    for (limited, amount) in limits.effective() {
+        said.push(match limited {
+            Limited::ConcurrentTasks => format!("{amount} task(s) may run"),
+            Limited::Cpu => format!("{amount}m of CPU"),
+            Limited::Memory => format!("{} of memory", units::shown_size(amount)),
+            Limited::Storage => format!("{} of storage", units::shown_size(amount)),
+            Limited::Devices(kind) => format!("{amount} {kind}"),
+            Limited::NonPreemptibleTasks => format!("{amount} task(s) may be non-preemptible"),
+            Limited::QueuedTasks => format!("{amount} task(s) may wait"),
+            Limited::TasksPerSecond => format!("{amount} task(s) a second"),
+            Limited::BurstTasks => format!("{amount} at once"),
+        });
+    }
     if said.is_empty() { "no limits".to_owned() } else { said.join("; ") }
+}
+
+/// The devices that a tenant holds of its quota, as lines of `grey tenant show`.
+pub fn devices_text(tenant: &TenantStatus) -> String {
+    let mut text = String::new();
+    for (limited, amount) in tenant.quota.in_force().effective() {
+        if let Limited::Devices(kind) = limited
+            && let Some(used) = tenant.used(limited)
+        {
+            text += &format!("devices   {used} of {amount} {}\n", harmless(kind));
+        }
+    }
+    text
 }
 
 #[cfg(test)]

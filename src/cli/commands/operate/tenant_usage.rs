@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use grey_api::figures::{fairness_index, gib_hours, hours, money, percent};
 use grey_api::{Call, Client, FairnessReport, TenantFairness, UsageReport, UsageRow, calls, queries};
 use grey_client::clock::{minute, time_ms};
 use grey_client::error::Error;
@@ -26,7 +27,7 @@ an attempt that failed because of the cluster costs nothing.";
 pub const FAIRNESS_HELP: &str = "\
 A tenant's fair share is its weight divided by the total weight of all active tenants. It is owed that share, or less if
 its tasks ask for less, in which case the rest is owed to the others. The index is 1 if every tenant got the same
-fraction of what it was owed.";
+fraction of what it was owed. Members of a tenant see only their own row.";
 
 /// Arguments of `grey tenant usage`.
 #[derive(clap::Args)]
@@ -93,25 +94,6 @@ impl UsageArguments {
             .tenant(self.tenant.as_deref())
             .by(self.by.as_deref())
     }
-}
-
-/// Hours with 2 decimals, rounded. Less than 0.1 hours have 4, so that a first trial does not show only zeros.
-fn hours(thousandths_of_a_second: u64) -> String {
-    if (1..360_000).contains(&thousandths_of_a_second) {
-        return format!("0.{:04}", (thousandths_of_a_second + 180) / 360);
-    }
-    let hundredths = (u128::from(thousandths_of_a_second) + 18_000) / 36_000;
-    format!("{}.{:02}", hundredths / 100, hundredths % 100)
-}
-
-/// GiB hours of MiB seconds.
-fn gib_hours(mib_s: u64) -> String {
-    hours(u64::try_from(u128::from(mib_s) * 1_000 / 1_024).unwrap_or(u64::MAX))
-}
-
-fn money(micros: u64) -> String {
-    let hundredths = (u128::from(micros) + 5_000) / 10_000;
-    format!("{}.{:02}", hundredths / 100, hundredths % 100)
 }
 
 fn mean_wait(row: &UsageRow) -> String {
@@ -259,13 +241,6 @@ pub async fn usage(client: &Client, arguments: &UsageArguments, output: &Output)
     Ok(0)
 }
 
-fn percent(part: u64, whole: u64) -> String {
-    match (u128::from(part) * 100 + u128::from(whole) / 2).checked_div(whole.into()) {
-        Some(percent) => format!("{percent} %"),
-        None => "-".to_owned(),
-    }
-}
-
 fn fair(report: &FairnessReport) -> String {
     let row = |tenant: &TenantFairness| {
         vec![
@@ -284,7 +259,9 @@ fn fair(report: &FairnessReport) -> String {
     let header =
         ["TENANT", "WEIGHT", "SHARE", "MEMORY", "OWED CPU h", "GOT CPU h", "", "OWED GiB h", "GOT GiB h"];
     let index = match report.fairness_index {
-        Some(index) => format!("Jain's index: {index:.3}"),
+        Some(index) => fairness_index(index),
+        // The report for the token of a tenant has no index.
+        None if report.tenants.iter().any(|tenant| tenant.got_cpu_ms > 0) => return table(&header, &rows),
         None if report.tenants.iter().any(|tenant| tenant.owed_cpu_ms > 0) => {
             "no tenant got any of what it was owed; `grey task explain TASK` says why a task waits".to_owned()
         }
@@ -317,15 +294,6 @@ mod tests {
         for wrong in ["2025-13", "2025", "12-2025", "december", ""] {
             assert!(month(wrong).unwrap_err().contains("2026-11"), "{wrong}");
         }
-    }
-
-    #[test]
-    fn amounts_are_rounded_and_small_ones_have_4_decimals() {
-        assert_eq!([hours(3_600_000), hours(378_000), hours(377_999)], ["1.00", "0.11", "0.10"]);
-        assert_eq!([hours(0), hours(18_000), hours(359_999)], ["0.00", "0.0050", "0.1000"]);
-        assert_eq!(gib_hours(1_024 * 3_600 * 3), "3.00");
-        assert_eq!([money(1_234_567), money(4_999)], ["1.23", "0.00"]);
-        assert_eq!([percent(1, 3), percent(1, 0)], ["33 %", "-"]);
     }
 
     #[test]

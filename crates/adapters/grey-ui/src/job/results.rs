@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use grey_api::{JobStatus, StageStatus, TaskStatus, calls};
+use grey_io::escapes::plain;
 
 use crate::graph::columns;
 use crate::session::{Failure, Session};
@@ -45,8 +46,9 @@ impl Results {
         last_first.sort_by_key(|(column, _)| Reverse(*column));
         let (tasks, mut read) = (u64::from(job.tasks), Vec::new());
         if (listed.len() as u64) < tasks && job.counts.completed > 0 {
-            let has_run =
-                |stage: &&StageStatus| stage.completed.map_or(stage.state == "failed", |done| done > 0);
+            let has_run = |stage: &&StageStatus| {
+                stage.state == "failed" || stage.completed.is_some_and(|done| done > 0)
+            };
             let with_results = last_first.iter().map(|(_, stage)| *stage).filter(has_run).take(STAGES_READ);
             let mut pages = Vec::from_iter(with_results.map(|stage| (stage.first_task.clone(), stage.tasks)));
             if stages.is_empty() {
@@ -78,7 +80,7 @@ impl Results {
             tasks.iter().filter_map(|task| Some((task.kept.as_deref().or(task.result.as_ref())?, &task.name)))
         };
         let mut files =
-            results().flat_map(|(result, name)| File::all_of(result).map(|file| (file, name.clone())));
+            results().flat_map(|(result, name)| File::all_of(result).map(|file| (file, plain(name))));
         let first: Vec<_> = files.by_ref().take(FILES_OPEN).collect();
         let folded = files.by_ref().take(MAX_FILES - FILES_OPEN).collect();
         // A result with very many files has only their number.

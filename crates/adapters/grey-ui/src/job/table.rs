@@ -1,38 +1,56 @@
-//! The parameters and results of a sweep, as `grey job result --csv` has them.
+//! The first rows of a job's table of runs. The page of the comparison has all of them.
 
-use grey_api::TaskStatus;
-use grey_api::result_table::ResultTable;
+use grey_api::comparison::{ColumnKind, Row, Table, runs_of};
+use grey_api::reruns::JobSet;
+use grey_api::{JobStatus, TaskStatus};
 
+use crate::compare::cells::Cells;
+use crate::compare::view::View;
 use crate::session::Session;
-use crate::text::cut;
 
-/// The most columns, and the most letters of a cell.
-const MAX_COLUMNS: usize = 32;
-const MAX_LETTERS: usize = 400;
+const ROWS_SHOWN: usize = 10;
+/// A running job's page loads itself every second, so it reads the runs only of a job with at most this many tasks.
+const MAX_TASKS: u32 = 500;
 
-pub(super) struct Table {
-    pub(super) header: Vec<String>,
-    /// The task of each row, and its other cells.
-    pub(super) rows: Vec<(String, Vec<String>)>,
-    pub(super) is_partial: bool,
+pub(super) struct FirstRuns {
+    pub(super) view: View,
+    /// `None` if the job is too large, or its outputs cannot be read now.
+    pub(super) cells: Option<Cells>,
 }
 
-impl Table {
-    /// The table of the tasks on a page, if any has an item. The page does without it if the outputs cannot be read.
-    pub(super) async fn of(session: &Session, tasks: &[TaskStatus]) -> Option<Table> {
-        tasks.iter().find(|task| task.item.is_some())?;
-        let mut table = ResultTable::default();
-        table.add_tasks(&session.client, tasks.to_vec()).await.ok()?;
-        let mut rows: Vec<Vec<String>> = table.rows().collect();
-        let is_filled = |column: &usize| {
-            rows.iter().skip(1).any(|row| row.get(*column).is_some_and(|cell| !cell.is_empty()))
-        };
-        let filled: Vec<usize> = (1..rows.first()?.len()).filter(is_filled).collect();
-        let is_partial = table.is_partial() || filled.len() > MAX_COLUMNS;
-        let mut shown = rows.drain(..).map(|row| {
-            let cells = filled.iter().take(MAX_COLUMNS).filter_map(|column| row.get(*column));
-            (row.first().cloned().unwrap_or_default(), cells.map(|cell| cut(cell, MAX_LETTERS)).collect())
+/// Whether a task has a parameter, or a file that may have metrics.
+fn may_be_run(task: &TaskStatus) -> bool {
+    task.item.is_some()
+        || task.result.as_ref().is_some_and(|result| !result.files.is_empty() || result.directory.is_some())
+}
+
+async fn table_of(session: &Session, set: &JobSet) -> Option<Table> {
+    let runs = runs_of(&session.client, std::slice::from_ref(set), &[]).await.ok()?;
+    Table::of(runs.into_iter().flatten().map(Row::from).collect()).ok()
+}
+
+impl FirstRuns {
+    /// The runs of a sweep, or of a job with metrics. `listed` are the tasks that the page has read already.
+    pub(super) async fn of(
+        session: &Session,
+        job: &JobStatus,
+        set: &JobSet,
+        listed: &[TaskStatus],
+    ) -> Option<FirstRuns> {
+        let is_sweep = listed.iter().any(|task| task.item.is_some());
+        let mut table = None;
+        if job.tasks <= MAX_TASKS && listed.iter().any(may_be_run) {
+            table = table_of(session, set).await;
+        }
+        let has_metrics = table.as_ref().is_some_and(|table| {
+            [ColumnKind::Metric, ColumnKind::Problem]
+                .into_iter()
+                .any(|kind| table.place_of_kind(kind).is_some())
         });
-        Some(Table { header: shown.next()?.1, rows: shown.collect(), is_partial })
+        if !is_sweep && !has_metrics {
+            return None;
+        }
+        let view = View::of_job(&job.id);
+        Some(FirstRuns { cells: table.map(|table| Cells::new(&table, &view, 0, ROWS_SHOWN)), view })
     }
 }

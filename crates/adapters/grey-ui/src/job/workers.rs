@@ -1,6 +1,7 @@
 //! The timeline of a job: a row for each worker, with a lane for each attempt that ran at the same time.
 
 use grey_api::{JobTimeline, TimelineSpan};
+use grey_io::escapes::plain;
 
 use crate::tasks::state_of;
 use crate::text::{count, duration};
@@ -61,7 +62,7 @@ fn row(spans: &[TimelineSpan], from_ms: u64, whole_ms: u64) -> WorkerRow {
         };
         *free_ms = end_ms(span).max(*free_ms);
         let start = scaled(span.started_at_ms).min(LENGTH - MIN_LENGTH);
-        let mut label = format!("{} {}", span.task, span.name).trim_end().to_owned();
+        let mut label = format!("{} {}", span.task, plain(&span.name)).trim_end().to_owned();
         label.extend((span.attempts > 1).then(|| format!(" and {}", count(span.attempts - 1, "other"))));
         blocks.extend(span.input_wait_ms.map(|wait_ms| Block {
             class: "inputs",

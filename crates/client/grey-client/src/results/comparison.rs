@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use grey_api::comparison::{Row, Table, TableError, runs_of, sets_of};
-use grey_api::{Client, JobStatus, Run, VERIFIES_LABEL};
+use grey_api::Run;
+use grey_api::comparison::{Row, Table, TableError, runs_of};
+use grey_api::recent_runs::{RECENT_JOBS, RecentRuns};
 use grey_proof::Digest;
 use grey_request::PROJECT_LABEL;
 use serde::Deserialize;
@@ -13,11 +14,8 @@ use crate::connection::job_filters::JobFilters;
 use crate::connection::names::{Names, Purpose, Selection};
 use crate::environment::find_defaults;
 use crate::error::Error;
-use crate::{Progress, Reporter, harmless};
+use crate::{Progress, harmless};
 
-/// The number of recent jobs without a limit.
-pub const RECENT_JOBS: u64 = 100;
-const PAGE_JOBS: u64 = 1_000;
 const MAX_NAME_CHARS: usize = 24;
 
 /// The value of the label of a project's jobs. The name is for people, and the digest tells equal names apart.
@@ -96,44 +94,19 @@ impl Choice {
         if let Some(project) = &project {
             filters.labels.push(format!("{PROJECT_LABEL}={}", key_of_project(project.root())));
         }
-        let jobs = list(client, &filters, self.limit.unwrap_or(RECENT_JOBS), reporter).await?;
-        if jobs.is_empty() && project.is_some() {
+        let limit = self.limit.unwrap_or(RECENT_JOBS);
+        let before = filters.before.take();
+        let recent =
+            RecentRuns::of(client, &filters.request(), before.as_deref(), limit, &self.metrics).await?;
+        if recent.runs.is_empty() && project.is_some() {
             reporter.note("no job from this directory's project matches; --all-projects includes the others");
         }
-        let mut runs = runs_of(client, &sets_of(&jobs), &self.metrics).await?.concat();
-        // A refined sweep would show its old rows twice, and an average over seeds would count them twice.
-        let count = runs.len();
-        let mut origins = BTreeSet::new();
-        runs.retain(|run| {
-            let origin = run.task.last_result().and_then(|result| result.cached_from.as_ref());
-            origins.insert(origin.unwrap_or(&run.task.id).clone())
-        });
-        if runs.len() < count {
-            reporter
-                .note(&format!("{} cache hit(s) repeat other rows, and are left out", count - runs.len()));
-        }
-        Ok(runs)
-    }
-}
-
-/// The latest jobs that match, without the re-executions that the cluster has submitted.
-async fn list(
-    client: &Client,
-    filters: &JobFilters,
-    limit: u64,
-    reporter: &dyn Reporter,
-) -> Result<Vec<JobStatus>, Error> {
-    let mut jobs = Vec::new();
-    let mut filters = filters.clone();
-    loop {
-        let left = if limit == 0 { PAGE_JOBS } else { limit - jobs.len() as u64 };
-        let page = client.call(filters.request().limit(left.min(PAGE_JOBS))).await?;
-        jobs.extend(page.jobs.into_iter().filter(|job| !job.labels.contains_key(VERIFIES_LABEL)));
-        let Some(next) = page.next else { return Ok(jobs) };
-        if limit > 0 && jobs.len() as u64 >= limit {
+        if recent.has_more_jobs {
             reporter.note(&format!("these are the latest {limit} job(s); --limit 0 includes all"));
-            return Ok(jobs);
         }
-        filters.before = Some(next);
+        if recent.repeats > 0 {
+            reporter.note(&format!("{} cache hit(s) repeat other rows, and are left out", recent.repeats));
+        }
+        Ok(recent.runs)
     }
 }

@@ -12,7 +12,10 @@ const SILENT_INTERVAL: Duration = Duration::from_secs(1);
 fn stage_bar(stage: &StageStatus) -> Bar {
     let done = stage.completed.unwrap_or(0);
     let total = stage.tasks;
+    let unsuccessful =
+        Vec::from_iter(stage.unsuccessful().iter().map(|(tasks, state)| format!("{tasks} {state}")));
     let text = match stage.state.as_str() {
+        _ if !unsuccessful.is_empty() => format!("{done}/{total}, {}", unsuccessful.join(", ")),
         // An array over output files does not know its size yet.
         "waiting" => "waiting".to_owned(),
         "failed" => format!("{done}/{total}, some failed"),

@@ -411,8 +411,8 @@ endpoints! {
         "Get the past, present and future prices";
     set_prices() = post "/v1/prices", ChangeTenants, takes PriceChange, gives PriceLists, repeat Always,
         "Change prices, from now or from a later time on. Omitted ones are unchanged";
-    get_fairness() = get "/v1/fairness", ReadCluster, query Fairness, gives FairnessReport,
-        "Get the fair shares of all tenants, and what they were owed and got";
+    get_fairness() = get "/v1/fairness", ReadTenants, query Fairness, gives FairnessReport,
+        "Get the fair shares of tenants, and what they were owed and got. A tenant sees only its own";
     simulate_changes() = post "/v1/whatif", ReadCluster, takes WhatIfRequest, gives WhatIf, repeat Always,
         "Simulate the next attempts with other weights or workers, on a copy of the present state. Nothing changes";
     list_login_providers() = get "/v1/login/oidc", None, gives LoginProviders,

@@ -1,5 +1,7 @@
 //! Requests and responses about tenants, tokens and nodes.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -135,6 +137,10 @@ pub struct TenantStatus {
     /// The tenant's quota.
     #[serde(default)]
     pub quota: TenantQuota,
+    /// The amounts that its tasks and its stored data hold, by the name of each limit in force, such as
+    /// `max_devices.gpu`. Shares of devices are rounded up. Servers of 0.5.0 do not send them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub quota_used: BTreeMap<String, u64>,
     /// The caps on its tasks; absent without a memory or CPU quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_parts: Option<QuotaParts>,
@@ -181,10 +187,30 @@ pub struct TenantRoom {
     pub owed_milli: u32,
 }
 
+/// The running tasks of a tenant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RunningWork {
+    /// Their number.
+    pub tasks: u64,
+    /// The CPUs that they have reserved, in thousandths of a core.
+    pub cpu_millicores: u64,
+    /// The memory that they have reserved, in bytes.
+    pub memory_bytes: u64,
+}
+
 impl TenantStatus {
     /// Whether a text is its name or one of its aliases.
     pub fn is_called(&self, text: &str) -> bool {
         self.aliases.iter().chain([&self.name]).any(|name| name.eq_ignore_ascii_case(text))
+    }
+
+    /// Its running tasks, and what they have reserved.
+    pub fn running(&self) -> RunningWork {
+        RunningWork {
+            tasks: self.running_tasks.unwrap_or(self.held_tasks),
+            cpu_millicores: self.running_cpu_millicores.unwrap_or(self.used_cpu_millicores),
+            memory_bytes: self.running_memory_bytes.unwrap_or(self.used_memory_bytes),
+        }
     }
 
     /// Tasks that have not started, in the queue or on a worker.

@@ -53,9 +53,15 @@ pub struct StageStatus {
     pub first_task: String,
     /// How many tasks.
     pub tasks: u64,
-    /// How many tasks have succeeded; absent if the job has finished and not all of them succeeded.
+    /// How many tasks have succeeded; absent if the server could not count them in time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub completed: Option<u64>,
+    /// How many tasks have failed permanently; absent if the server could not count them in time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed: Option<u64>,
+    /// How many tasks are cancelled; absent if the server could not count them in time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancelled: Option<u64>,
     /// Its state: `waiting` for other stages, `active`, `completed`, `failed`, or `cancelled` because a stage before it
     /// failed.
     #[schema(value_type = StageState)]

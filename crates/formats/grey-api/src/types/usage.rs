@@ -104,7 +104,7 @@ pub struct FairnessReport {
     /// Memory of all available workers, in bytes.
     pub memory_bytes: u64,
     /// Jain's fairness index over the fraction of its share that each tenant received. 1 is fair, and 1 / n means that
-    /// one of n tenants got everything. Absent if nothing was owed.
+    /// one of n tenants got everything. Absent if nothing was owed, and for the token of a tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fairness_index: Option<f64>,
     /// Attempts before this time may be missing, because their records were removed. Absent if nothing was removed.

@@ -2,7 +2,7 @@
 //! `api_access`.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use axum::serve::{Listener, ListenerExt};
@@ -14,8 +14,11 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinSet;
 
+/// The file in the data directory with the listener's last port.
+const PORT_FILE: &str = "loopback.port";
+
 /// The token for the loopback interface. It stays the same for a data directory.
-pub(crate) fn token(data_dir: &std::path::Path) -> Result<String, grey_node::error::NodeError> {
+pub(crate) fn token(data_dir: &Path) -> Result<String, grey_node::error::NodeError> {
     Ok(Digest(secret(data_dir, "token")?).to_string())
 }
 
@@ -23,6 +26,21 @@ pub(crate) fn token(data_dir: &std::path::Path) -> Result<String, grey_node::err
 pub(crate) fn without_delay(listener: TcpListener) -> impl Listener<Addr = SocketAddr> {
     // A connection works without it.
     listener.tap_io(|stream| drop(stream.set_nodelay(true)))
+}
+
+/// Listens on the port of the last time if it is free, so that pages that are still open work again after a restart.
+async fn listen(data_dir: &Path) -> std::io::Result<TcpListener> {
+    let path = data_dir.join(PORT_FILE);
+    if let Ok(text) = std::fs::read_to_string(&path)
+        && let Ok(port) = text.parse::<u16>()
+        && let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await
+    {
+        return Ok(listener);
+    }
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    // Without the file, the next start only gets another port.
+    drop(grey_io::atomic_file::write_cached(&path, listener.local_addr()?.port().to_string().as_bytes()));
+    Ok(listener)
 }
 
 /// Answers requests for the listener, and opens it at the first one. It ends with the node.
@@ -47,7 +65,7 @@ pub(crate) async fn open_on_request(
         }
         let begun = async {
             let token = token(&data_dir).map_err(|error| error.to_string())?;
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
+            let listener = listen(&data_dir).await;
             let listener = listener.map_err(|error| format!("no loopback port can be opened: {error}"))?;
             let address = listener.local_addr().map_err(|error| error.to_string())?;
             Ok::<_, String>((listener, address, token))

@@ -6,7 +6,7 @@ use std::time::Instant;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use grey_api::{JobStages, StageStatus};
-use grey_core::{Broken, Flow, JobId, Stage, StageProgress, TaskId};
+use grey_core::{Broken, Flow, JobId, Stage, StageProgress, TaskRange};
 use grey_server::node::{Node, StoredWork};
 use grey_server::problems::unreadable;
 use grey_server::views;
@@ -15,14 +15,33 @@ use grey_server::views::task_filter::SEARCH_TIME;
 
 use crate::reply::{Refusal, json, value};
 
-fn status(stage: &Stage, name: String, state: &str, completed: Option<u64>) -> StageStatus {
-    StageStatus {
-        name,
-        first_task: stage.tasks.first.to_string(),
-        tasks: stage.tasks.count.into(),
-        completed,
-        state: state.to_owned(),
-        after: stage.after.clone(),
+/// A stage whose unsuccessful tasks are not yet told apart. The state of a flow does not tell a failure from a cancel.
+struct Draft {
+    status: StageStatus,
+    tasks: TaskRange,
+    /// The tasks that have failed or are cancelled, if their number is known without reading history.
+    unsuccessful: Option<u64>,
+}
+
+impl Draft {
+    fn new(
+        stage: &Stage,
+        name: String,
+        state: &str,
+        completed: Option<u64>,
+        unsuccessful: Option<u64>,
+    ) -> Draft {
+        let status = StageStatus {
+            name,
+            first_task: stage.tasks.first.to_string(),
+            tasks: stage.tasks.count.into(),
+            completed,
+            failed: None,
+            cancelled: None,
+            state: state.to_owned(),
+            after: stage.after.clone(),
+        };
+        Draft { status, tasks: stage.tasks, unsuccessful }
     }
 }
 
@@ -35,7 +54,7 @@ fn broken_state(broken: Broken) -> &'static str {
 }
 
 /// A stage of a live job.
-fn live(stage: &Stage, name: String, progress: Option<&StageProgress>) -> StageStatus {
+fn live(stage: &Stage, name: String, progress: Option<&StageProgress>) -> Draft {
     let all = u64::from(stage.tasks.count);
     let unfinished = progress.map_or(0, |progress| progress.unfinished);
     let state = match progress {
@@ -44,13 +63,29 @@ fn live(stage: &Stage, name: String, progress: Option<&StageProgress>) -> StageS
         _ if unfinished > 0 => "active",
         _ => "completed",
     };
-    status(stage, name, state, Some(all.saturating_sub(unfinished)))
+    let unsuccessful = match progress {
+        _ if state == "cancelled" => Some(unfinished),
+        // Below feature level 35, a stage does not count them.
+        Some(StageProgress { broken: Some(Broken::Own | Broken::AfterItem(_)), added, .. }) => {
+            added.unsuccessful
+        }
+        Some(progress) => Some(progress.added.unsuccessful.unwrap_or(0)),
+        None => Some(0),
+    };
+    Draft::new(stage, name, state, Some(all.saturating_sub(unfinished)), unsuccessful)
 }
 
 /// A stage of an ended job.
-fn ended(stage: &Stage, name: String, broken: Option<Broken>) -> StageStatus {
-    let completed = broken.is_none().then_some(stage.tasks.count.into());
-    status(stage, name, broken.map_or("completed", broken_state), completed)
+fn ended(stage: &Stage, name: String, broken: Option<Broken>, is_gang: bool) -> Draft {
+    let all = u64::from(stage.tasks.count);
+    let Some(state) = broken.map(broken_state) else {
+        return Draft::new(stage, name, "completed", Some(all), Some(0));
+    };
+    // The members of a gang end alike, even if the attempts of some have succeeded.
+    if state == "cancelled" || is_gang {
+        return Draft::new(stage, name, state, Some(0), Some(all));
+    }
+    Draft::new(stage, name, state, None, None)
 }
 
 /// `GET /v1/jobs/{id}/stages`.
@@ -67,51 +102,62 @@ pub(crate) async fn list(State(node): State<Arc<Node>>, Path(id): Path<String>) 
         Some(stages.iter().map(status).collect::<Vec<_>>())
     });
     if let Some(stages) = found.await? {
-        return json(&JobStages { stages: with_cancelled(&node.stored, id, stages).await? });
+        return json(&JobStages { stages: counted(&node.stored, id, stages).await? });
     }
     let record = views::ended_job(&node.stored, id).await?;
     let flow = node.stored.records.flow(id).map_err(|error| unreadable(&error))?;
     let mut stages = Vec::new();
     if let Some(kept) = flow {
         for (number, stage) in kept.flow.stages.iter().enumerate() {
-            let name = record.spec(stage.tasks.first).map_or_else(String::new, |spec| spec.name.clone());
-            stages.push(ended(stage, name, kept.broken.get(number).copied().flatten()));
+            let spec = record.spec(stage.tasks.first);
+            let name = spec.map_or_else(String::new, |spec| spec.name.clone());
+            let is_gang = spec.is_some_and(|spec| spec.options.gang.is_some());
+            stages.push(ended(stage, name, kept.broken.get(number).copied().flatten(), is_gang));
         }
     }
-    json(&JobStages { stages: with_cancelled(&node.stored, id, stages).await? })
+    json(&JobStages { stages: counted(&node.stored, id, stages).await? })
 }
 
-/// Marks the stages as `cancelled` that have no failed task. The state of a flow does not tell a failure from a cancel.
-async fn with_cancelled(
-    stored: &StoredWork,
-    job: JobId,
-    mut stages: Vec<StageStatus>,
-) -> Result<Vec<StageStatus>, Refusal> {
-    if stages.iter().all(|stage| stage.state != "failed") {
-        return Ok(stages);
-    }
+/// Counts the failed and the cancelled tasks of each stage, as far as that is possible within [`SEARCH_TIME`].
+async fn counted(stored: &StoredWork, job: JobId, drafts: Vec<Draft>) -> Result<Vec<StageStatus>, Refusal> {
+    let deadline = Instant::now() + SEARCH_TIME;
     let (_, counts) = views::tasks_of_job(stored, job).await?;
-    if counts.cancelled == 0 {
-        return Ok(stages);
+    // The tasks that no stage has claimed yet. Once one of the numbers is 0, no stage needs a search.
+    let mut failed_left = counts.failed;
+    let mut cancelled_left = counts.cancelled;
+    for draft in drafts.iter().filter(|draft| draft.status.state == "cancelled") {
+        cancelled_left = cancelled_left.saturating_sub(draft.unsuccessful.unwrap_or(0));
     }
-    // No task from the first one of the current stage up to `searched` has failed.
-    let (begun, mut searched) = (Instant::now(), (counts.failed == 0).then_some(TaskId(u64::MAX)));
-    for stage in stages.iter_mut().filter(|stage| stage.state == "failed") {
-        let first: TaskId = value("first_task", &stage.first_task)?;
-        if searched.is_none_or(|searched| searched < first) && begun.elapsed() < SEARCH_TIME {
-            let (found, next) = task_filter::page(stored, job, first, 1, "failed").await?;
-            searched = found.first().map(|facts| facts.task).or(next).or(Some(TaskId(u64::MAX)));
+    let mut stages = Vec::new();
+    for Draft { mut status, tasks, mut unsuccessful } in drafts {
+        if status.completed.is_none() {
+            unsuccessful = task_filter::count_without_success(stored, tasks, deadline).await?;
+            status.completed = unsuccessful.map(|unsuccessful| status.tasks.saturating_sub(unsuccessful));
         }
-        if searched.is_some_and(|searched| searched.0 >= first.0.saturating_add(stage.tasks)) {
-            "cancelled".clone_into(&mut stage.state);
+        status.failed = match unsuccessful {
+            _ if status.state != "failed" || failed_left == 0 => Some(0),
+            None => None,
+            Some(unsuccessful) if cancelled_left == 0 => Some(unsuccessful),
+            Some(unsuccessful) => {
+                task_filter::count_failed(stored, job, tasks, failed_left.min(unsuccessful), deadline).await?
+            }
+        };
+        status.cancelled = unsuccessful.zip(status.failed).map(|(all, failed)| all.saturating_sub(failed));
+        if status.state == "failed" {
+            failed_left = failed_left.saturating_sub(status.failed.unwrap_or(0));
+            cancelled_left = cancelled_left.saturating_sub(status.cancelled.unwrap_or(0));
+            if status.failed == Some(0) && counts.cancelled > 0 {
+                "cancelled".clone_into(&mut status.state);
+            }
         }
+        stages.push(status);
     }
     Ok(stages)
 }
 
 #[cfg(test)]
 mod tests {
-    use grey_core::TaskRange;
+    use grey_core::TaskId;
 
     use super::*;
 
@@ -136,10 +182,11 @@ mod tests {
             (progress(1, false, Some(Broken::Own)), ("failed", Some(9))),
             (progress(10, true, Some(Broken::After(0))), ("cancelled", Some(0))),
         ] {
-            let status = live(&stage, "a".to_owned(), progress.as_ref());
+            let status = live(&stage, "a".to_owned(), progress.as_ref()).status;
             assert_eq!((status.state.as_str(), status.completed), expected);
         }
-        assert_eq!(ended(&stage, String::new(), None).completed, Some(10));
-        assert_eq!(ended(&stage, String::new(), Some(Broken::Own)).completed, None);
+        assert_eq!(ended(&stage, String::new(), None, false).status.completed, Some(10));
+        assert_eq!(ended(&stage, String::new(), Some(Broken::Own), false).status.completed, None);
+        assert_eq!(ended(&stage, String::new(), Some(Broken::Own), true).status.completed, Some(0));
     }
 }

@@ -14,7 +14,7 @@ use grey_node::random::random;
 use grey_proof::Digest;
 use grey_server::node::Node;
 use grey_server::oidc::Provider;
-use grey_ui::{own_page, set_session_cookie};
+use grey_ui::{login_failed as failed, own_page, set_session_cookie};
 use serde::Deserialize;
 use tower::ServiceExt;
 
@@ -47,16 +47,6 @@ pub(crate) fn with_login(api: Router, node: &Arc<Node>) -> Router {
 
 fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
-
-/// A page with the reason why a login failed.
-fn failed(status: StatusCode, reason: &str) -> Response {
-    let escaped = escaped(reason);
-    let page = format!(
-        "<!doctype html><title>Login</title><p>The login failed: {escaped}</p>\
-         <p><a href=\"/ui/login\">Try again</a></p>"
-    );
-    (status, guarded(), Html(page)).into_response()
 }
 
 /// Headers of pages without scripts, which no cache may keep.

@@ -69,6 +69,7 @@ fn status(
             unused_uploads_bytes: Some(state.unused_upload_bytes(id)).filter(|bytes| *bytes > 0),
         }),
         quota: quota::shown(state, id, tenant, rate),
+        quota_used: state.limits_of(id).iter().map(|usage| (usage.limited.name(), usage.used)).collect(),
         quota_parts: grey_server::views::quota::caps::of_tenant(state, id),
         least_isolation: state.isolation_setting(Some(id)).map(|least| least.name().to_owned()),
         widest_network: state.network_setting(Some(id)).map(|widest| widest.name().to_owned()),

@@ -126,6 +126,7 @@ pub(crate) async fn shares(
             Problem::new(ErrorCode::OutOfBounds, detail).field("over_ms").limit(MAX_FAIRNESS_MS),
         ));
     }
+    let tenant = only_tenant(&node.live, &principal, &Parameters::new())?;
     let place = node.admission.reports.take(principal.scope()).await?;
     complete_history(&node.live).await?;
     let until_ms = wall_ms();
@@ -136,5 +137,11 @@ pub(crate) async fn shares(
         let _place = place;
         fairness(&records, jobs, &control, &runtime, period)
     });
-    json(&report.await?)
+    let mut report = report.await?;
+    if let Some(tenant) = tenant {
+        report.tenants.retain(|share| share.name == tenant);
+        // The index would tell a tenant how the others were served.
+        report.fairness_index = None;
+    }
+    json(&report)
 }

@@ -96,11 +96,7 @@ fn end_of_member(stored: &StoredWork, facts: &TaskFacts, attempts: &[FoundAttemp
 
 /// The reason for the end of a task. `result` is that of its latest reported attempt.
 pub(crate) fn ended_reason(facts: &TaskFacts, end: End, result: Option<&TaskResult>) -> Option<String> {
-    let message = result.map(|result| match (result.message.as_str(), result.exit_code) {
-        ("", 1..) if result.outcome == "exited" => format!("exit code {}", result.exit_code),
-        (message, _) => message.to_owned(),
-    });
-    let message = message.filter(|message| !message.is_empty());
+    let message = result.map(TaskResult::reason).filter(|message| !message.is_empty());
     // The result of a cancelled or lost task belongs to an earlier attempt, which did not end the task.
     let earlier = result.filter(|result| result.outcome != "interrupted").zip(message.as_ref());
     let earlier = earlier.map(|(result, text)| format!("; attempt {} had failed: {text}", result.attempt));

@@ -71,6 +71,62 @@ pub async fn page(
     Ok((found, None))
 }
 
+/// A range in parts that are checked at once.
+fn parts(tasks: TaskRange) -> impl Iterator<Item = TaskRange> {
+    (0..tasks.count).step_by(MAX_TASKS_READ as usize).map(move |skipped| TaskRange {
+        first: TaskId(tasks.first.0.saturating_add(skipped.into())),
+        count: (tasks.count - skipped).min(MAX_TASKS_READ),
+    })
+}
+
+/// The number of tasks in a range that have not succeeded; `None` if the deadline comes first.
+pub async fn count_without_success(
+    stored: &StoredWork,
+    tasks: TaskRange,
+    deadline: Instant,
+) -> Result<Option<u64>, Problem> {
+    let mut count = 0;
+    for part in parts(tasks) {
+        if Instant::now() >= deadline {
+            return Ok(None);
+        }
+        count += candidates(stored, part, "failed").await?.len() as u64;
+    }
+    Ok(Some(count))
+}
+
+/// The number of failed tasks in a range of a job, which is known to be at most `most`; `None` if the deadline comes
+/// first.
+pub async fn count_failed(
+    stored: &StoredWork,
+    job: JobId,
+    tasks: TaskRange,
+    most: u64,
+    deadline: Instant,
+) -> Result<Option<u64>, Problem> {
+    let mut count = 0;
+    let mut reports = LastReport::default();
+    for part in parts(tasks) {
+        if count >= most {
+            break;
+        }
+        if Instant::now() >= deadline {
+            return Ok(None);
+        }
+        let wanted = candidates(stored, part, "failed").await?;
+        for facts in task_facts::facts_of_tasks(stored, job, wanted).await? {
+            let has_ended = facts.live_state().is_none();
+            if count < most
+                && has_ended
+                && results::task_status(stored, &facts, &mut reports)?.state == "failed"
+            {
+                count += 1;
+            }
+        }
+    }
+    Ok(Some(count))
+}
+
 /// Leaves out the tasks that have succeeded, if the state is that of others.
 pub async fn candidates(stored: &StoredWork, part: TaskRange, state: &str) -> Result<Vec<TaskId>, Problem> {
     if !["failed", "cancelled"].contains(&state) {

@@ -364,6 +364,7 @@ mod tests {
             running_tasks: None,
             running_cpu_millicores: None,
             running_memory_bytes: None,
+            quota_used: Default::default(),
             quota_parts: None,
             least_isolation: None,
             widest_network: None,
