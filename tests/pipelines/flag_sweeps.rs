@@ -82,6 +82,16 @@ fn printed_task_file_of_a_sweep_gets_its_cached_results() {
 }
 
 #[test]
+fn cached_sweep_is_refused_if_an_imported_module_would_miss_a_variable_of_the_shell() {
+    let author = author();
+    author.write("fit.py", "from sub import settings");
+    author.write("sub/settings.py", "from .deep import *");
+    author.write("sub/deep.py", "import os; print(os.environ.get('EPOCHS', 1))");
+    let command = "export EPOCHS=50; grey run --cache --each k=1 python3 fit.py {k}";
+    author.says(2, command, "`sub/deep.py` mentions EPOCHS");
+}
+
+#[test]
 fn parameter_that_nothing_uses_is_refused() {
     let author = author();
     author.says(

@@ -46,6 +46,7 @@ fn any_change_to_a_publication_contradicts_it() {
     author.home.runs("mv study original");
     for change in [
         "sed -i s/20/2/ results/train/rate=2/metrics.json",
+        "cp -r results/train/rate=2 results/train/rate=1",
         "sed -i s/10/11/ job.toml",
         // An author must not hide the worse run.
         "sed -i 's/\"2\", //' job.toml; rm -r results/train/rate=2",
@@ -83,6 +84,16 @@ fn study_is_published_only_once_its_files_are_committed() {
 }
 
 #[test]
+fn credential_is_published_only_on_request() {
+    let author = author();
+    author.exits(0, &SWEEP.replace("-e", "-e HF_TOKEN=hush -e"));
+    let ran = author.exits(1, "grey job publish --out ../study");
+    assert_has(&ran.errors, &["--disclose HF_TOKEN"]);
+    assert!(!(ran.text + &ran.errors).contains("hush") && !author.home.file("study").exists());
+    author.exits(0, "grey job publish --out ../study --disclose HF_TOKEN");
+}
+
+#[test]
 fn publication_of_a_task_file_has_its_flags_and_may_join_the_repository() {
     let author = author();
     author.write("job.toml", "version = 2\n[[task]]\nproject = '.'\ncommand = 'sh train.sh 4'");
@@ -99,10 +110,10 @@ fn publication_of_a_task_file_has_its_flags_and_may_join_the_repository() {
 #[test]
 fn commands_in_the_readme_of_a_publication_give_its_results_again() {
     let author = author();
-    author.exits(0, &SWEEP.replace("--cache", ""));
+    author.exits(0, "export SCALE=10; grey run --each rate=2,3 sh train.sh {rate}");
     publish(&author);
     let readme = author.home.runs("cat study/README.md").replace("DIRECTORY", "../study");
-    let again = readme.rsplit("```sh").next().unwrap().replace("```", "");
+    let again = readme.rsplit("```").nth(1).unwrap().strip_prefix("sh").unwrap();
     author.home.runs(&format!("cd clone; {again}"));
     assert_has(&author.home.runs(&format!("{VERIFY} --results mine")), &["The study is verified."]);
 }

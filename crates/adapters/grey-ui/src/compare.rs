@@ -9,8 +9,7 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use axum::response::Response;
-use grey_api::comparison::{ColumnKind, Row, Table, TableError, runs_of};
-use grey_api::recent_runs::RecentRuns;
+use grey_api::comparison::{ColumnKind, RecentRuns, Row, Table, TableError, runs_of};
 use grey_api::reruns::JobSet;
 use grey_api::{ErrorCode, Problem, Run, calls};
 

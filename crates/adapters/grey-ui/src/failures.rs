@@ -48,7 +48,7 @@ pub(crate) struct FailureGroup {
     lines: Vec<(String, usize)>,
     /// The end of the first task's standard error.
     pub(crate) excerpt: String,
-    /// What else Grey says about the first task, such as files that it has dropped.
+    /// The further notes about the first task, such as files that it has dropped.
     pub(crate) note: String,
     /// Whether any of the tasks wrote output, which may be deleted or not read.
     pub(crate) has_written: bool,

@@ -45,8 +45,21 @@ const ASSIGNED_IN_GANG: &str = "RANK NODE_RANK LOCAL_RANK WORLD_SIZE MASTER_ADDR
 const CREDENTIAL_WORDS: &str = "KEY APIKEY TOKEN SECRET PASSWORD PASSWD PASS PASSPHRASE PW CREDENTIALS CREDS AUTH COOKIE DSN PAT WEBHOOK";
 const CREDENTIAL_STARTS: &str =
     "sk-* ghp_* gho_* ghs_* github_pat_* glpat-* hf_* xoxb-* xoxp-* AKIA* AIza* eyJ*";
-/// The parts of connection strings that have a login, in lower case.
-const CREDENTIAL_PARTS: [&str; 6] = ["password=", "pwd=", "accountkey=", "accesskey=", "secret=", "token="];
+/// The parts of connection strings, JSON objects and headers that have a login, in lower case.
+const CREDENTIAL_PARTS: [&str; 12] = [
+    "password=",
+    "pwd=",
+    "accountkey=",
+    "accesskey=",
+    "secret=",
+    "token=",
+    "password\":",
+    "key\":",
+    "secret\":",
+    "token\":",
+    "authorization",
+    "bearer ",
+];
 /// A shorter value with such a beginning is an ordinary word.
 const MIN_TOKEN_BYTES: usize = 20;
 
@@ -146,6 +159,8 @@ mod tests {
             ("hf_token", "x"),
             ("DATABASE_URL", "postgres://ada:hush@db/x"),
             ("CONN", "Server=h;User Id=u;Password=hush;"),
+            ("WANDB__EXTRA_HTTP_HEADERS", r#"{"Authorization":"Basic hush"}"#),
+            ("MLFLOW_S3_UPLOAD_EXTRA_ARGS", r#"{"SSECustomerKey": "hush"}"#),
             ("HUB", "hf_abcdefghijklmnopqrstuvwxyz"),
         ] {
             assert!(is_credential(name, value), "{name}");

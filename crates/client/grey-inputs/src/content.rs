@@ -338,6 +338,28 @@ impl Inputs {
         names.into_iter().filter_map(|name| self.script_at(task, &name).map(|path| (name, path))).collect()
     }
 
+    /// The files of a task that one of its Python scripts imports, also through others. Each has its path as a word.
+    pub fn modules_of(&self, task: &TaskRequest, script: &str) -> Vec<(String, PathBuf)> {
+        let mut found = Vec::new();
+        if !script.ends_with(".py") {
+            return found;
+        }
+        let mut unread = vec![PathBuf::from(script)];
+        let mut seen = BTreeSet::from_iter(unread.clone());
+        while let Some(place) = unread.pop() {
+            let word = place.to_string_lossy().into_owned();
+            let Some(path) = self.script_at(task, &word) else { continue };
+            let source = crate::read_bounded(&path, mentions::MAX_SOURCE_BYTES).unwrap_or_default();
+            let imported =
+                crate::imports::candidates(&String::from_utf8_lossy(&source), &place, Path::new(script));
+            unread.extend(imported.into_iter().filter(|other| seen.insert(other.clone())));
+            if word != script {
+                found.push((word, path));
+            }
+        }
+        found
+    }
+
     /// The local source file that a word of a task's command names, if there is one.
     fn script_at(&self, task: &TaskRequest, word: &str) -> Option<PathBuf> {
         let place = Path::new(task.workdir.as_deref().unwrap_or_default()).join(word);

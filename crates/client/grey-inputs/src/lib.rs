@@ -11,6 +11,7 @@ mod directories;
 mod error;
 mod image_files;
 mod images;
+mod imports;
 pub mod line_endings;
 mod local;
 pub mod mentions;

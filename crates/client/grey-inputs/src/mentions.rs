@@ -12,7 +12,7 @@ use crate::directories::PackPlan;
 use crate::reading::read_bounded;
 
 /// Larger files are data or programs, and are not searched.
-const MAX_SOURCE_BYTES: u64 = 4 << 20;
+pub(crate) const MAX_SOURCE_BYTES: u64 = 4 << 20;
 /// The extensions of source code and of settings, and the names of such files that have none.
 const SOURCES: &str = "sh bash zsh ksh csh fish py pyx ipynb r rmd qmd jl pl pm rb js jsx mjs cjs ts tsx lua php awk tcl m do \
                        sas c cc cpp cu h hpp f90 go rs java kt scala mk cmake smk nf sbatch slurm makefile gnumakefile \

@@ -224,17 +224,22 @@ impl Publication {
             "" => String::new(),
             directory => format!("cd {}\n", shell_word(directory)),
         };
+        let flags =
+            String::from_iter(self.description.flags().iter().map(|word| format!(" {}", shell_word(word))));
         let submit = match &self.description.task_file {
-            Some(file) => format!("grey submit {} --wait --results mine", shell_word(file)),
-            None => format!("grey submit - --wait --results mine < DIRECTORY/{TASK_FILE}"),
+            Some(file) => format!("grey submit {}{flags} --wait --results mine", shell_word(file)),
+            None => format!("grey submit -{flags} --wait --results mine < DIRECTORY/{TASK_FILE}"),
         };
         text += &format!("\n## Run the job again\n\n```sh\ngit checkout {commit}\n{enter}{submit}\n```\n");
+        text += "\nOn the author's cluster, add `--cache=refresh`, or cached tasks do not run.\n";
         if !needs.data.is_empty() {
             text += "\nOn another cluster, first store each data set with `grey data add NAME PATH`. It prints the version\n\
                      there, which must replace any other number in the study's files.\n";
         }
-        if !self.description.changes().is_empty() {
-            text += &format!("\nThe author has also given flags, which `{MANIFEST}` lists.\n");
+        if self.description.overrides.keys().any(|key| key != "env") {
+            text += &format!(
+                "\nThe author has also changed other keys of the tasks, which `{MANIFEST}` lists.\n"
+            );
         }
         text
     }

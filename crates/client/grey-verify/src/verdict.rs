@@ -306,6 +306,12 @@ impl Report {
         all.into_iter().flatten().filter_map(named).collect()
     }
 
+    /// The names of the variables and options whose disclosed values look like credentials.
+    pub fn credentials(&self) -> Vec<&str> {
+        let names = self.document.get("credentials").and_then(|names| names.as_array());
+        names.into_iter().flatten().filter_map(|name| name.as_str()).collect()
+    }
+
     /// The names of its gaps, each once.
     pub fn gaps(&self) -> Vec<String> {
         let gaps = self.document.get("gaps").and_then(|gaps| gaps.as_array());

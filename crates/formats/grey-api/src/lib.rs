@@ -19,7 +19,6 @@ mod next_task;
 mod openapi;
 pub mod outcome;
 mod problem;
-pub mod recent_runs;
 pub mod reruns;
 pub mod result_table;
 mod rights;

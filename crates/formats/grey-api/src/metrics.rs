@@ -255,7 +255,11 @@ fn number(text: &str) -> Option<String> {
     if let Some(constant) = constant {
         return Some(constant.to_owned());
     }
-    let value = text.parse::<f64>().ok().filter(|value| value.is_finite())?;
+    let value = text.parse::<f64>().ok()?;
+    // Python reads `1e999` so, too.
+    if value.is_infinite() {
+        return Some(if value > 0.0 { "Infinity" } else { "-Infinity" }.to_owned());
+    }
     Some(if is_json_number(text) { text.to_owned() } else { format!("{value:?}") })
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use grey_api::{Client, DataAdded, DataRequest, DataVersion, calls};
 use grey_client::clock::minute;
+use grey_client::connection::names::{Names, Purpose};
 use grey_client::connection::session::{Target, connect};
 use grey_client::data::{self, name_of, size_of};
 use grey_client::environment::find_defaults;
@@ -132,6 +133,14 @@ fn data_name(text: &str) -> Result<DataName, InvalidDataName> {
     text.strip_prefix(DATA_PREFIX).unwrap_or(text).parse()
 }
 
+/// `JOB[/STAGE]` with the id of the job, which users may also name.
+async fn with_id(names: Names<'_>, source: &str) -> Result<String, Error> {
+    match source.split_once('/') {
+        Some((job, stage)) => Ok(format!("{}/{stage}", names.job(Some(job), Purpose::Continue).await?)),
+        None => names.job(Some(source), Purpose::Continue).await,
+    }
+}
+
 /// A connection for the data sets of one tenant.
 struct Session<'a> {
     client: Client,
@@ -152,7 +161,7 @@ impl<'a> Session<'a> {
         Ok(self.client.call(call).await?.versions)
     }
 
-    async fn add(&self, arguments: &AddArguments) -> Result<(), Error> {
+    async fn add(&self, arguments: &AddArguments, target: &Target) -> Result<(), Error> {
         let Session { client, tenant, output } = self;
         let name = &arguments.data.name;
         if arguments.data.version.is_some() {
@@ -165,11 +174,13 @@ impl<'a> Session<'a> {
                 data::add(client, tenant.as_deref(), name, path, reading, *output).await?
             }
             (from, path) => {
+                let names = Names { client, target, reporter: *output };
+                let from = with_id(names, from.as_deref().unwrap_or_default()).await?;
                 let path = path
                     .as_deref()
                     .map(|path| path.to_string_lossy().replace(std::path::MAIN_SEPARATOR, "/"));
                 let request =
-                    DataRequest { name: name.clone(), from: from.clone(), path, ..DataRequest::default() };
+                    DataRequest { name: name.clone(), from: Some(from), path, ..DataRequest::default() };
                 let call = calls::add_data_version(&request).tenant(tenant.as_deref());
                 output.during("naming the result", client.call(call)).await?
             }
@@ -180,6 +191,16 @@ impl<'a> Session<'a> {
             output.note(&format!("{}, digest {}", size_of(latest), harmless(&latest.digest)));
         } else {
             output.note("the latest version has the same files, so there is no new one");
+        }
+        // Otherwise the next run would ignore the change without a word.
+        for (_, own) in
+            find_defaults(Path::new("."), false, *output)?.iter().flat_map(|project| project.data())
+        {
+            if own.name == *name && own.version.is_some_and(|version| version != latest.version) {
+                let new = name_of(latest);
+                output
+                    .note(&format!("this project's tasks still get {own}; write {new} into {DEFAULTS_FILE}"));
+            }
         }
         Ok(())
     }
@@ -280,7 +301,7 @@ pub fn data(command: &DataCommand, target: &Target, output: &Output) -> Result<u
     block_on(async {
         match command {
             DataCommand::Add(arguments) => {
-                Session::open(&arguments.tenant, target, output).await?.add(arguments).await?
+                Session::open(&arguments.tenant, target, output).await?.add(arguments, target).await?
             }
             DataCommand::List(arguments) => {
                 Session::open(&arguments.tenant, target, output).await?.list(arguments).await?

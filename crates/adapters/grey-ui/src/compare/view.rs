@@ -1,7 +1,6 @@
 //! The choice of runs, their order, the page and the axes of the plot. The URL holds all of them.
 
-use grey_api::comparison::{ColumnKind, Table};
-use grey_api::recent_runs::RECENT_JOBS;
+use grey_api::comparison::{ColumnKind, RECENT_JOBS, Table};
 
 use crate::filters::{Filters, option};
 use crate::query::{Parameters, address};

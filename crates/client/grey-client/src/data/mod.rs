@@ -9,7 +9,7 @@ pub use fetch::{Fetched, fetch};
 use grey_api::{Client, DataAdded, DataRequest, DataVersion, calls};
 use grey_inputs::DataFiles;
 pub use grey_request::DataName;
-pub use of_job::{ATTACHMENT, Resolved, attachment, data_line, describe, resolve};
+pub use of_job::{Resolved, data_line, describe, resolve};
 
 use crate::error::Error;
 use crate::files::local_inputs::Reading;

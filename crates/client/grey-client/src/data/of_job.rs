@@ -1,10 +1,9 @@
-//! The data sets of a job: their files in its request, and their names in its labels and its bundle.
+//! The data sets of a job: their files in its request, and their names in its labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use grey_api::{Client, DataVersion, DirectoryRequest, InputRequest, JobRequest, calls};
-use grey_proof::provenance::BundleWriter;
 use grey_request::{DATA_LABEL_PREFIX, DATA_PREFIX, DataName};
 use grey_taskfile::{DataInput, Prepared};
 
@@ -14,9 +13,6 @@ use crate::error::Error;
 use crate::files::commit::MAX_OTHER_LABELS;
 use crate::system::block_on;
 use crate::{NoticeKind, Reporter};
-
-/// The attachment of a bundle with the versions that its job had, separated by spaces.
-pub const ATTACHMENT: &str = "data";
 
 /// The version that each name has stood for.
 pub type Resolved = BTreeMap<DataName, DataVersion>;
@@ -98,25 +94,12 @@ pub fn describe(prepared: &Prepared, target: &Target, reporter: &dyn Reporter) -
     Ok(())
 }
 
-fn names(labels: &BTreeMap<String, String>) -> Vec<String> {
-    DataName::of_labels(labels).iter().map(DataName::to_string).collect()
-}
-
 /// The line about the data sets in a job's status; empty without any.
 pub fn data_line(labels: &BTreeMap<String, String>) -> String {
-    match &names(labels)[..] {
+    let names = Vec::from_iter(DataName::of_labels(labels).iter().map(DataName::to_string));
+    match &names[..] {
         [] => String::new(),
         [one] => format!("its data set is {one}\n"),
         several => format!("its data sets are {}\n", several.join(", ")),
     }
-}
-
-/// The line about the data sets in a job's bundle; empty without any.
-pub fn attachment(labels: &BTreeMap<String, String>) -> Vec<u8> {
-    let mut line = Vec::new();
-    let names = names(labels);
-    if !names.is_empty() {
-        BundleWriter::attachment(ATTACHMENT, &names.join(" "), &mut line);
-    }
-    line
 }

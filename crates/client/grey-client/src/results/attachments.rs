@@ -1,10 +1,11 @@
-//! The attachments of a bundle: the commit of its job, and the documents of its images and builds.
+//! The attachments of a bundle: the commit and the data sets of its job, and the documents of its images and builds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use grey_api::{Client, calls};
 use grey_proof::Digest;
 use grey_proof::provenance::BundleWriter;
+use grey_request::DataName;
 
 use super::producer::if_known;
 use crate::error::Error;
@@ -15,6 +16,19 @@ use crate::{NoticeKind, Reporter, harmless};
 
 /// A line of a bundle has 16 MiB, and JSON may double each byte of a document.
 const MAX_DOCUMENT_BYTES: usize = 7 << 20;
+
+/// The attachment with the versions of the data sets that a job had, separated by spaces.
+pub const DATA_ATTACHMENT: &str = "data";
+
+/// The line with a job's data sets, if it has any.
+pub(super) fn of_data(labels: &BTreeMap<String, String>) -> Vec<u8> {
+    let mut line = Vec::new();
+    let names = Vec::from_iter(DataName::of_labels(labels).iter().map(DataName::to_string));
+    if !names.is_empty() {
+        BundleWriter::attachment(DATA_ATTACHMENT, &names.join(" "), &mut line);
+    }
+    line
+}
 
 /// The line with a job's commit, if it has one.
 pub(super) fn of_commit(labels: &BTreeMap<String, String>) -> Vec<u8> {

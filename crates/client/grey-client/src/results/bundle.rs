@@ -241,7 +241,7 @@ async fn write_bundle(
     contents.fetch(client, has_commands, &mut write, reporter).await?;
     write(&failure)?;
     write(&attachments::of_commit(&labels))?;
-    write(&crate::data::attachment(&labels))?;
+    write(&attachments::of_data(&labels))?;
     // The configuration of an image has variables and commands, too.
     if has_commands {
         write(&attachments::of_images(client, &contents.images, reporter).await?)?;

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use grey_api::Run;
-use grey_api::comparison::{Row, Table, TableError, runs_of};
-use grey_api::recent_runs::{RECENT_JOBS, RecentRuns};
+use grey_api::comparison::{RECENT_JOBS, RecentRuns, Row, Table, TableError, runs_of};
 use grey_proof::Digest;
 use grey_request::PROJECT_LABEL;
 use serde::Deserialize;

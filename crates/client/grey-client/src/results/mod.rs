@@ -1,6 +1,6 @@
 //! The results of tasks: fetching and saving them, and the notices about them.
 
-mod attachments;
+pub mod attachments;
 pub mod bundle;
 pub mod cache;
 pub mod comparison;

@@ -81,7 +81,7 @@ impl Shell {
                 continue;
             }
             let lacking = self.lacking(task, withheld);
-            let mut mentioned = searched.in_command(task, &prepared.inputs, &lacking);
+            let mut mentioned = searched.in_command(task, facts.kind, &prepared.inputs, &lacking);
             if facts.kind == Kind::Declared {
                 must_mention_none(&mentioned)?;
                 continue;
@@ -155,13 +155,14 @@ impl Shell {
 
 /// The variables in the scripts that commands name. The tasks of a job tend to have the same.
 #[derive(Default)]
-struct Searched(BTreeMap<(PathBuf, Vec<String>), BTreeSet<String>>);
+struct Searched(BTreeMap<(PathBuf, Vec<String>), BTreeMap<String, String>>);
 
 impl Searched {
     /// Those of `names` that a command or a script that it names mentions, each with the place.
     fn in_command(
         &mut self,
         task: &TaskRequest,
+        kind: Kind,
         inputs: &Inputs,
         names: &BTreeSet<&str>,
     ) -> BTreeMap<String, String> {
@@ -175,8 +176,22 @@ impl Searched {
         }
         for (word, path) in inputs.scripts_of(task) {
             let key = (path.clone(), names.iter().map(|name| (*name).to_owned()).collect());
-            for name in self.0.entry(key).or_insert_with(|| mentions::in_file(&path, names)).iter() {
-                found.entry(name.clone()).or_insert_with(|| format!("`{}`", harmless(&word)));
+            let search = || {
+                let mut files = vec![(word.clone(), path)];
+                // All sources of a command are searched anyway.
+                if kind == Kind::Declared {
+                    files.extend(inputs.modules_of(task, &word));
+                }
+                let mut places = BTreeMap::new();
+                for (word, path) in files {
+                    for name in mentions::in_file(&path, names) {
+                        places.entry(name).or_insert_with(|| format!("`{}`", harmless(&word)));
+                    }
+                }
+                places
+            };
+            for (name, place) in self.0.entry(key).or_insert_with(search).iter() {
+                found.entry(name.clone()).or_insert_with(|| place.clone());
             }
         }
         found

@@ -67,6 +67,19 @@ impl Description {
         Ok(overrides)
     }
 
+    /// The words that give `grey submit` its variables and its stages.
+    pub fn flags(&self) -> Vec<String> {
+        let mut words = Vec::new();
+        for (name, value) in self.overrides.get("env").and_then(Json::as_object).into_iter().flatten() {
+            words.extend(["-e".to_owned(), format!("{name}={}", value.as_str().unwrap_or_default())]);
+        }
+        words.extend(self.until.iter().map(|stage| format!("--until={stage}")));
+        if self.no_defaults {
+            words.push("--no-defaults".to_owned());
+        }
+        words
+    }
+
     /// A line for each thing that changes the task file, as a reader should see it.
     pub fn changes(&self) -> Vec<String> {
         let mut lines = Vec::new();

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use grey_api::{DirectoryRequest, InputRequest, TaskRequest};
-use grey_client::data::ATTACHMENT;
 use grey_client::error::Error;
+use grey_client::results::attachments::DATA_ATTACHMENT;
 use grey_inputs::{Checkout, DataCopy};
 use grey_io::suggest::closest_match;
 use grey_proof::Digest;
@@ -49,7 +49,7 @@ pub(super) struct Signed {
 }
 
 pub(super) fn is_attachment(name: &str) -> bool {
-    name == ATTACHMENT
+    name == DATA_ATTACHMENT
 }
 
 /// For each name of tasks and each path with a data set, the different inputs that tasks got there, in their order.
@@ -149,7 +149,7 @@ pub(super) fn stand_in(prepared: &mut Prepared, chain: &Chain, findings: &mut Fi
 
 /// The versions that the author says the job had.
 fn claimed(chain: &Chain, findings: &mut Findings) -> Vec<DataName> {
-    let Some(text) = chain.attachments.get(ATTACHMENT) else { return Vec::new() };
+    let Some(text) = chain.attachments.get(DATA_ATTACHMENT) else { return Vec::new() };
     match text.split(' ').map(str::parse).collect() {
         Ok(names) => names,
         Err(_) => {

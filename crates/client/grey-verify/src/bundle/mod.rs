@@ -4,6 +4,7 @@ mod chain;
 mod clone;
 mod commit;
 mod companions;
+mod credentials;
 mod data;
 mod disclosure;
 mod images;
@@ -140,8 +141,13 @@ pub fn verify(
     };
     chain.tasks.retain(|id, _| !matched.empty_arrays.contains(id));
     let tasks = Vec::from_iter(matched.tasks.iter().filter_map(|id| Some((*id, chain.tasks.get(id)?))));
-    let signed =
-        results::Signed { chain: &chain, tasks, evidence: &given.evidence, converted: Default::default() };
+    let signed = results::Signed {
+        chain: &chain,
+        tasks,
+        evidence: &given.evidence,
+        may_have_other_rows: given.publication.is_none(),
+        converted: Default::default(),
+    };
     compare_results(&signed, given, &mut findings, reporter)?;
     count_converted(&signed, inputs.as_ref(), &mut findings);
     disclosure::check(&chain, &matched.builds, given.requirements, &mut findings);
@@ -182,6 +188,7 @@ pub fn verify(
         "environments": matched.environments,
         "metrics": table.records(),
         "data": data,
+        "credentials": credentials::names(&chain),
         "steps": Vec::from_iter(steps.iter().filter(|step| !step.is_build)),
     });
     let text = format!(

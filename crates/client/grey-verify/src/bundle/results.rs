@@ -25,6 +25,8 @@ pub(super) struct Signed<'a> {
     pub(super) tasks: Vec<(u64, &'a Task)>,
     /// The bundle and the root file, which may lie beside the results.
     pub(super) evidence: &'a [PathBuf],
+    /// Whether the rows of an earlier grid may lie among the results. A publication is fetched anew, so it has none.
+    pub(super) may_have_other_rows: bool,
     /// The results that differ from the signed ones only in their line endings.
     pub(super) converted: RefCell<BTreeSet<PathBuf>>,
 }

@@ -63,7 +63,9 @@ fn differences_of_stage(
         let mut others = other_paths(directory, |name, path| expected.contains(name) && path.is_dir())?;
         let looks_like_row =
             |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().contains('='));
-        other_rows.extend(others.extract_if(.., |path| has_rows && looks_like_row(path) && path.is_dir()));
+        if has_rows && signed.may_have_other_rows {
+            other_rows.extend(others.extract_if(.., |path| looks_like_row(path) && path.is_dir()));
+        }
         let mut found = Vec::from_iter(
             others.iter().map(|path| format!("`{}` is not part of the signed result", path.display())),
         );

@@ -14,9 +14,9 @@ use super::inputs::JobInputs;
 use super::rows::StoredBytes;
 use crate::audit::{Audited, Description, audit_text};
 use crate::model::{
-    Answer, BlobReference, DirectoryReference, InputFile, Rejection, TenantId, check_size, limits,
+    Answer, BlobReference, DirectoryReference, InputFile, Rejection, TenantId, check_plain_name, check_size,
+    limits,
 };
-use crate::schedules::check_schedule_name;
 use crate::state::{State, Stop, Transaction, check_text, refuse, too_many};
 use crate::table::{RowIndex, RowKey};
 
@@ -156,7 +156,7 @@ impl Audited for DeleteData {
 /// Checks the name of a data set. It can be a part of a path, and of the key of a label.
 pub fn check_data_name(name: &str) -> Result<(), Rejection> {
     check_size("name", name.len(), limits::DATA_NAME_BYTES)?;
-    check_schedule_name(name)
+    check_plain_name(name)
 }
 
 impl DataContent {

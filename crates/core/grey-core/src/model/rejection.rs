@@ -254,6 +254,19 @@ pub(crate) fn check_amount(field: &str, amount: u64, excess: &str, limit: u64) -
     }
 }
 
+/// Refuses a name that cannot be a part of a path, or of a label.
+pub(crate) fn check_plain_name(name: &str) -> Result<(), Rejection> {
+    let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
+    if name.bytes().next().is_some_and(|first| first.is_ascii_alphanumeric()) && name.bytes().all(is_usual) {
+        return Ok(());
+    }
+    refuse(
+        "name",
+        "must begin with a letter or digit, and may contain only letters, digits, `_`, `.` and `-`",
+        0,
+    )
+}
+
 /// Refuses a text or a list that is empty, or longer than `limit`.
 pub(crate) fn check_size(field: &str, size: usize, limit: usize) -> Result<(), Rejection> {
     match size {

@@ -190,16 +190,7 @@ pub fn check_schedule_name(name: &str) -> Result<(), Rejection> {
     if name.len() > limits::NAME_BYTES {
         return refuse("name", "is too long", limits::NAME_BYTES);
     }
-    let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
-    if !name.bytes().next().is_some_and(|first| first.is_ascii_alphanumeric()) || !name.bytes().all(is_usual)
-    {
-        return refuse(
-            "name",
-            "must begin with a letter or digit, and may contain only letters, digits, `_`, `.` and `-`",
-            0,
-        );
-    }
-    Ok(())
+    crate::model::check_plain_name(name)
 }
 
 impl ScheduleDefinition {

@@ -2,6 +2,7 @@
 //! The command line, Python, the web page and `grey verify` all show this table.
 
 mod fetch;
+mod recent;
 mod settings;
 mod table;
 #[cfg(test)]
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 
 pub use fetch::{runs_of, sets_of};
 use grey_variables::shell::{Meaning, is_credential, meaning};
+pub use recent::{RECENT_JOBS, RecentRuns};
 pub use table::{Column, ColumnKind, Record, Table, rounded};
 
 use crate::{ClientError, Metric, Run};
@@ -62,7 +64,7 @@ pub struct Row {
     pub item: Option<String>,
     /// Its command, with placeholders.
     pub command: Vec<String>,
-    /// Those of its variables that are [parameters](is_parameter).
+    /// Those of its variables that are [parameters](is_parameter), and the versions of its data sets.
     pub variables: BTreeMap<String, String>,
     /// Its metrics.
     pub metrics: Vec<Metric>,
@@ -80,7 +82,8 @@ pub struct Row {
 
 impl From<Run> for Row {
     fn from(run: Run) -> Row {
-        let Run { task, commit, differs_from_commit, variables, metrics, problems, output } = run;
+        let Run { task, commit, differs_from_commit, mut variables, data, metrics, problems, output } = run;
+        variables.extend(data.into_iter().map(|(name, version)| (format!("data:{name}"), version)));
         let result = task.last_result();
         let duration_ms = result.map(|result| result.duration_us / 1_000).or(task.running_ms);
         let cached_from = result.and_then(|result| result.cached_from.clone());

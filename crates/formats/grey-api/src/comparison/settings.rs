@@ -117,8 +117,36 @@ fn groups(rows: &[Row]) -> Vec<Vec<usize>> {
     groups.into_values().collect()
 }
 
-/// All settings of each row of a group.
-fn of_group(rows: &[&Row]) -> Vec<Settings> {
+/// A value with those of the row's parameters in place of their placeholders.
+fn filled_in(value: &str, parameters: &Settings) -> String {
+    let whole = parameter_behind(value, parameters);
+    let mut text = value.to_owned();
+    for (name, own) in parameters {
+        if whole == Some(name) {
+            return own.clone();
+        }
+        text = text.replace(&format!("{{{name}}}"), own);
+    }
+    text
+}
+
+/// Leaves out the settings that all rows have with the same value.
+fn drop_common(rows: &mut [Settings]) {
+    // Only the settings of the first row can be the same in all.
+    let mut counts = BTreeMap::from_iter(rows.iter().take(1).flatten().map(|setting| (setting.clone(), 0)));
+    for setting in rows.iter().flatten() {
+        if let Some(count) = counts.get_mut(setting) {
+            *count += 1;
+        }
+    }
+    let all = rows.len();
+    for settings in rows {
+        settings.retain(|setting| counts.get(setting) != Some(&all));
+    }
+}
+
+/// The arguments and variables of each row that are not written alike in all, with their placeholders.
+fn written_differently(rows: &[&Row]) -> Vec<Settings> {
     // The tasks of an array have one command.
     let mut commands = BTreeMap::new();
     for row in rows {
@@ -128,36 +156,67 @@ fn of_group(rows: &[&Row]) -> Vec<Settings> {
     let named =
         commands.into_iter().map(|(command, arguments)| (command, arguments.named(lengths.len() == 1)));
     let commands = BTreeMap::from_iter(named);
-    let mut aliases = BTreeMap::<&String, String>::new();
-    let mut taken_apart = Vec::new();
-    for row in rows {
-        let parameters = parameters_of(row);
-        let arguments = commands.get(&row.command).into_iter().flatten().map(|(name, value)| (name, value));
-        let mut literal = Vec::new();
-        for (name, value) in arguments.chain(&row.variables) {
-            match parameter_behind(value, &parameters) {
-                Some(parameter) => _ = aliases.entry(name).or_insert_with(|| parameter.clone()),
-                None => literal.push((name, value)),
-            }
-        }
-        taken_apart.push((parameters, literal));
-    }
+    let options = BTreeSet::from_iter(commands.values().flatten().map(|(name, _)| name));
     let mut all = Vec::new();
-    for (mut settings, literal) in taken_apart {
-        let mut taken = BTreeSet::from_iter(settings.iter().map(|(name, _)| name.clone()));
-        for (name, value) in literal {
-            let mut name = aliases.get(name).unwrap_or(name).clone();
-            while !taken.insert(name.clone()) {
-                name.insert_str(0, "arg.");
-            }
-            settings.push((name, value.clone()));
+    for row in rows {
+        let mut settings = commands.get(&row.command).cloned().unwrap_or_default();
+        for (name, value) in &row.variables {
+            let prefix = if options.contains(name) { "env." } else { "" };
+            settings.push((format!("{prefix}{name}"), value.clone()));
         }
         all.push(settings);
     }
+    drop_common(&mut all);
     all
 }
 
-/// For each row, the settings that another row of its group lacks, or has with another value.
+fn value_of<'a>(settings: &'a Settings, wanted: &str) -> Option<&'a String> {
+    settings.iter().find(|(name, _)| name == wanted).map(|(_, value)| value)
+}
+
+/// For each row of a group, the settings that another one lacks, or has with another value.
+fn of_group(rows: &[&Row]) -> Vec<Settings> {
+    let mut all = Vec::from_iter(rows.iter().map(|row| parameters_of(row)));
+    let parameters = BTreeSet::from_iter(all.iter().flatten().map(|(name, _)| name.clone()));
+    let mut arguments = written_differently(rows);
+    let mut passed = Vec::new();
+    for (settings, own) in arguments.iter_mut().zip(&all) {
+        for (name, value) in settings {
+            if let Some(parameter) = parameter_behind(value, own)
+                && !passed.iter().any(|(known, _)| known == name)
+            {
+                passed.push((name.clone(), parameter.clone()));
+            }
+            *value = filled_in(value, own);
+        }
+    }
+    // An argument shares the column of a parameter only if no row tells them apart.
+    for (name, parameter) in passed {
+        let agrees = |(own, settings): (&Settings, &Settings)| {
+            value_of(own, &parameter).is_none_or(|value| value_of(settings, &name) == Some(value))
+        };
+        if !all.iter().zip(&arguments).all(agrees) {
+            continue;
+        }
+        for (own, settings) in all.iter_mut().zip(&mut arguments) {
+            for (_, value) in settings.extract_if(.., |(other, _)| *other == name) {
+                if value_of(own, &parameter).is_none() {
+                    own.push((parameter.clone(), value));
+                }
+            }
+        }
+    }
+    for (own, settings) in all.iter_mut().zip(arguments) {
+        for (name, value) in settings {
+            let prefix = if parameters.contains(&name) { "arg." } else { "" };
+            own.push((format!("{prefix}{name}"), value));
+        }
+    }
+    drop_common(&mut all);
+    all
+}
+
+/// The same for all rows.
 pub(super) fn differing(rows: &[Row]) -> Vec<Settings> {
     // A single run differs from nothing, and its item still tells which one it is.
     if let [row] = rows {
@@ -166,16 +225,7 @@ pub(super) fn differing(rows: &[Row]) -> Vec<Settings> {
     let mut found = vec![Settings::new(); rows.len()];
     for positions in groups(rows) {
         let group = of_group(&Vec::from_iter(positions.iter().filter_map(|position| rows.get(*position))));
-        // Only the settings of the first row can be the same in all.
-        let mut equal_rows =
-            BTreeMap::from_iter(group.iter().take(1).flatten().map(|setting| (setting.clone(), 0)));
-        for setting in group.iter().flatten() {
-            if let Some(count) = equal_rows.get_mut(setting) {
-                *count += 1;
-            }
-        }
-        for (position, mut settings) in positions.iter().zip(group) {
-            settings.retain(|setting| equal_rows.get(setting) != Some(&positions.len()));
+        for (position, settings) in positions.iter().zip(group) {
             if let Some(place) = found.get_mut(*position) {
                 *place = settings;
             }

@@ -55,6 +55,22 @@ fn sweep_and_single_runs_share_the_column_of_a_parameter() {
 }
 
 #[test]
+fn argument_has_its_own_column_if_a_row_tells_it_from_the_parameter() {
+    for (one, other, expected) in [
+        ("t --lr {x} --seed {x}", "t --lr {x} --seed 7", "x|seed\n2|2\n3|7"),
+        ("t --lr {x}", "t --lr {x} --seed {x}", "x|seed\n2|-\n3|3"),
+        ("t --lr {x} --seed 7", "t --seed {x} --lr 7", "x|lr|seed\n2|2|7\n3|7|3"),
+        ("t --x {x}", "t --x 1e-{x}", "x|arg.x\n2|2\n3|1e-3"),
+    ] {
+        let rows = vec![row("j1", "", one, "x=2", ""), row("j2", "", other, "x=3", "")];
+        assert_eq!(shown(table(rows)), expected, "{one} and {other}");
+    }
+    let rows =
+        vec![row("j1", "", "t --lr {x} --seed {x}", "x=2", ""), row("j2", "", "t --lr 5 --seed 7", "", "")];
+    assert_eq!(shown(table(rows)), "x|seed\n2|2\n5|7");
+}
+
+#[test]
 fn arguments_that_differ_become_columns() {
     for (one, other, expected) in [
         ("fit.sh 0.1 x", "fit.sh -2 x", "arg1\n0.1\n-2"),

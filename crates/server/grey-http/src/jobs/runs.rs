@@ -1,6 +1,6 @@
 //! The tasks of several jobs with their metrics, for a table of runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use grey_api::comparison::is_parameter;
 use grey_api::metrics::{self, MetricsFiles};
 use grey_api::{ErrorCode, Problem, Right, Run, RunList, RunsRequest, Subject};
 use grey_core::{JobId, JobInfo, TaskId};
-use grey_request::{COMMIT_LABELS, refuse};
+use grey_request::{COMMIT_LABELS, DATA_LABEL_PREFIX, refuse};
 use grey_server::auth::{self, Principal};
 use grey_server::history::reports::LastReport;
 use grey_server::node::StoredWork;
@@ -50,6 +50,7 @@ impl Cursor {
 struct JobFacts {
     commit: Option<String>,
     differs_from_commit: bool,
+    data: BTreeMap<String, String>,
     shows_variables: bool,
     files: Arc<MetricsFiles>,
 }
@@ -62,7 +63,12 @@ impl JobFacts {
         for pattern in patterns {
             files.add(pattern).map_err(|error| refuse("metrics", format!("`metrics`: {error}")))?;
         }
+        let mut data = BTreeMap::new();
+        for (key, versions) in &info.labels {
+            data.extend(key.strip_prefix(DATA_LABEL_PREFIX).map(|name| (name.to_owned(), versions.clone())));
+        }
         Ok(JobFacts {
+            data,
             commit: commit.cloned(),
             differs_from_commit: files_label.is_some_and(|files| !files.starts_with("same")),
             // A bundle with variables needs the same right.
@@ -107,6 +113,7 @@ impl Page<'_> {
                     commit: job.commit.clone(),
                     differs_from_commit: job.differs_from_commit,
                     variables: shown.cloned().collect(),
+                    data: job.data.clone(),
                     metrics: Vec::new(),
                     problems: Vec::new(),
                     output: None,

@@ -10,6 +10,7 @@ use grey_client::connection::stop_signals::StopSignals;
 use grey_client::error::Error;
 use grey_client::files::commit::{Claim, Files};
 use grey_client::files::root;
+use grey_client::harmless;
 use grey_client::results::bundle::save_for_publication;
 use grey_client::results::destination::Destination;
 use grey_client::results::fetch::Fetch;
@@ -17,6 +18,7 @@ use grey_client::results::layout::Layout;
 use grey_client::results::task_results::{count_of_files, every_task};
 use grey_client::submission::description_of;
 use grey_taskfile::Description;
+use grey_verify::Report;
 use grey_verify::publication::{Needs, Publication};
 
 use crate::cli::commands::evidence::verify::{
@@ -42,6 +44,9 @@ pub struct PublishArguments {
     /// Commit that has the job's files [default: the one at which it ran, or HEAD if files were not committed then]
     #[arg(long, value_name = "REV")]
     commit: Option<String>,
+    /// Publish this variable or option although its value looks like a credential; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    disclose: Vec<String>,
     #[command(flatten)]
     allow: AllowArgument,
     #[command(flatten)]
@@ -133,6 +138,32 @@ async fn fetch(
     results.finish(saved, output)
 }
 
+fn must_have_no_credentials(report: &Report, disclosed: &[String]) -> Result<(), Error> {
+    let mut names = report.credentials();
+    names.retain(|name| !disclosed.iter().any(|other| other == name));
+    if names.is_empty() {
+        return Ok(());
+    }
+    let names = harmless(&names.join(","));
+    let error = Error::failed(format!("the study would disclose values that look like credentials: {names}"));
+    Err(error.hint(format!(
+        "run the job again with `-e NAME` alone, which passes a secret; for harmless values, add --disclose {names}"
+    )))
+}
+
+/// The advice for the most likely cause of a failed check.
+fn remedy(report: &Report) -> &'static str {
+    let gaps = report.gaps();
+    let has_gap = |name: &str| gaps.iter().any(|gap| gap == name);
+    if has_gap("packages") {
+        "commit a lock file with hashes, as `grey environment lock` writes it, and run the job again; --allow packages accepts the gap"
+    } else if gaps.is_empty() || has_gap("uncommitted") {
+        "commit the files that the job got, or name data with `grey data add`; if they have changed since, or are outputs of an earlier run, clean up and run it again"
+    } else {
+        "remove the cause that the verdict names, or accept a gap with --allow NAME"
+    }
+}
+
 pub(super) async fn publish(
     arguments: &PublishArguments,
     job: &str,
@@ -152,10 +183,11 @@ pub(super) async fn publish(
         () = stops.recv() => return Ok(stops.exit_status),
     }
     let report = check_before_publishing(&publication, &root, &arguments.allow, &arguments.data, output)?;
+    must_have_no_credentials(&report, &arguments.disclose)?;
     output.result(&report.document, || report.text.clone())?;
     if !report.holds {
         let error = Error::failed(format!("a reader could not verify {}, so it is not published", job.id));
-        return Err(error.hint("remove the cause that the verdict names, or accept a gap with --allow NAME"));
+        return Err(error.hint(remedy(&report)));
     }
     publication.commit = report.commit().unwrap_or_default().to_owned();
     let needs =

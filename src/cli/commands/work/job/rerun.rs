@@ -120,11 +120,8 @@ async fn request(
         let error = Error::usage(format!("{name} looks like a credential, and a rerun cannot pass one on"));
         return Err(error.hint("submit the job again with this flag"));
     }
-    let mut request = RerunRequest {
-        from_stages: stages.from.clone(),
-        until_stages: stages.until.clone(),
-        ..RerunRequest::default()
-    };
+    let mut request =
+        RerunRequest { from_stages: stages.from, until_stages: stages.until, ..RerunRequest::default() };
     if flags.chooses_packages() || arguments.setting.build().refresh {
         let (task, builds) = build_environment(arguments, job, client, target, output).await?;
         request.without_environment = task.environment_layers.is_empty();
@@ -141,7 +138,6 @@ async fn request(
         let top = grey_inputs::work_tree_around(Path::new("."));
         let directory = top.map(|top| top.join(&description.directory)).filter(|path| path.is_dir());
         let mut overrides = flags.overrides(directory.as_deref().unwrap_or(Path::new(".")))?;
-        overrides.stages = stages;
         overrides.drop_cache_option();
         description.add_overrides(&overrides);
         request.description = stored_text(&description);

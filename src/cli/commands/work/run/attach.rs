@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use grey_api::calls;
+use grey_client::Reporter;
 use grey_client::connection::names::{Names, Purpose, Selection, kind_of_id};
 use grey_client::connection::session::{Target, connect};
 use grey_client::connection::stop_signals::StopSignals;
@@ -71,6 +72,11 @@ pub fn attach(arguments: &AttachArguments, target: &Target, output: &Output) -> 
             Subject::Task(task) => task,
             Subject::Job(job) => {
                 let results = destination(arguments.results.as_deref()).await?;
+                if results.is_none() {
+                    output.note(&format!(
+                        "the files of {job} stay on the cluster, unless --results names a directory"
+                    ));
+                }
                 let selection = Selection::whole(&job).with_reruns(client).await?;
                 return match follow_selection(client, &selection, &Route::of(false, None), output).await? {
                     0 => wait_and_fetch(client, &job, results.as_ref(), output).await,

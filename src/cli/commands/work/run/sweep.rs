@@ -84,6 +84,9 @@ pub(super) fn run(
         let client = &sent.client;
         let job = &created.job;
         output.note(&format!("{job}: {} task(s) from {} on", created.tasks, created.first_task));
+        if arguments.results.is_none() {
+            create_sweep_directory(&place)?;
+        }
         // A signal during the submission has promised a cancel.
         if arguments.detach && !is_stopping() {
             output.result(&created, || format!("{job}\n"))?;
@@ -103,9 +106,6 @@ pub(super) fn run(
         };
         let ending = async {
             report_cache(client, &status, output).await;
-            if arguments.results.is_none() {
-                create_sweep_directory(&place)?;
-            }
             fetch(client, &status, &results, reading.rehashes(), output).await?;
             let exit_status = conclude(client, &status, output).await?;
             if exit_status != 0 {

@@ -52,6 +52,9 @@ pub struct Run {
     /// Its variables, without credentials and those that describe a machine. A caller who may not submit gets none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, String>,
+    /// The versions of its job's data sets, by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub data: BTreeMap<String, String>,
     /// Its metrics, in the order of their files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub metrics: Vec<Metric>,

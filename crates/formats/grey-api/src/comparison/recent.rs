@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::comparison::{TableError, runs_of, sets_of};
+use super::{TableError, runs_of, sets_of};
 use crate::{Call, Client, JobList, Run, VERIFIES_LABEL, queries};
 
 /// The number of recent jobs without a limit.
