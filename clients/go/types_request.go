@@ -31,6 +31,23 @@ type JobRequest struct {
 	NotifySecret string `json:"notify_secret,omitempty"`
 	// Jobs that must finish without success before this one starts. If one succeeds, this job is cancelled.
 	AfterFailure []string `json:"after_failure,omitempty"`
+	// The task file and the flags from which a client has made the job, for `grey job publish`. The cluster only
+	// stores it.
+	Description string `json:"description,omitempty"`
+}
+
+// DataRequest is the files for the next version of a data set: exactly one of `directory`, `file` and `from`.
+type DataRequest struct {
+	// The name of the data set.
+	Name string `json:"name"`
+	// A directory whose blobs were uploaded. Its `path` is empty.
+	Directory *DirectoryRequest `json:"directory,omitempty"`
+	// A file that was uploaded. Its `path` is its name.
+	File *Input `json:"file,omitempty"`
+	// The output files of a finished job, such as `j7`, or of one of its stages, such as `j7/download`.
+	From string `json:"from,omitempty"`
+	// With `from`: only this directory or file among the output files.
+	Path string `json:"path,omitempty"`
 }
 
 // TaskRequest is a task to run. Omitted fields get the tenant's defaults. Fields with their zero value are
@@ -221,12 +238,18 @@ type TaskRequest struct {
 	Workdir string `json:"workdir,omitempty"`
 }
 
-// Content is an uploaded blob, named by its digest. See [Client.Upload].
-type Content struct {
-	// SHA-256.
-	Digest string `json:"digest"`
-	// Length in bytes.
-	SizeBytes uint64 `json:"size_bytes"`
+// DirectoryRequest is a directory whose blobs were uploaded.
+type DirectoryRequest struct {
+	// Its place below the working directory. Empty for a project, which is the working directory itself.
+	Path string `json:"path"`
+	// Its SHA-256 and its length.
+	Content
+	// The number of its files and symlinks.
+	Files uint64 `json:"files"`
+	// SHA-256 of the blob that lists its other blobs.
+	IndexDigest string `json:"index_digest"`
+	// The length of that blob.
+	IndexSizeBytes uint64 `json:"index_size_bytes"`
 }
 
 // Input is a file that the worker puts into the task's working directory before the start.
@@ -237,6 +260,14 @@ type Input struct {
 	Content
 	// Whether it may be executed.
 	Executable bool `json:"executable,omitempty"`
+}
+
+// Content is an uploaded blob, named by its digest. See [Client.Upload].
+type Content struct {
+	// SHA-256.
+	Digest string `json:"digest"`
+	// Length in bytes.
+	SizeBytes uint64 `json:"size_bytes"`
 }
 
 // OutputsOf describes output files of other tasks, put into one directory.
@@ -298,20 +329,6 @@ type Retries struct {
 	Failure uint32 `json:"failure"`
 	// Retries after the loss of the worker; 5 when left out.
 	Infrastructure *uint32 `json:"infrastructure,omitempty"`
-}
-
-// DirectoryRequest is a directory whose blobs were uploaded.
-type DirectoryRequest struct {
-	// Its place below the working directory. Empty for a project, which is the working directory itself.
-	Path string `json:"path"`
-	// Its SHA-256 and its length.
-	Content
-	// The number of its files and symlinks.
-	Files uint64 `json:"files"`
-	// SHA-256 of the blob that lists its other blobs.
-	IndexDigest string `json:"index_digest"`
-	// The length of that blob.
-	IndexSizeBytes uint64 `json:"index_size_bytes"`
 }
 
 // TimeOrderRequest is the order of the modification times of a task's inputs.

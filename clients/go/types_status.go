@@ -144,6 +144,20 @@ type ClusterStatus struct {
 	WidestNetwork string `json:"widest_network"`
 }
 
+// DataAdded is the latest version of a data set, after a request to add one.
+type DataAdded struct {
+	// The version that has the files.
+	Latest DataVersion `json:"latest"`
+	// False if it had them before the request.
+	IsNew bool `json:"is_new"`
+}
+
+// DataList describes versions of data sets.
+type DataList struct {
+	// By name, and then oldest first.
+	Versions []DataVersion `json:"versions"`
+}
+
 // JobStatus is a job.
 type JobStatus struct {
 	// The job.
@@ -489,6 +503,26 @@ type StorageStatus struct {
 	LargestJobs []StorageUser `json:"largest_jobs"`
 	// The bucket that holds the files; absent if they are on the servers' disks.
 	Bucket string `json:"bucket"`
+}
+
+// DataVersion is a version of a data set.
+type DataVersion struct {
+	// The name of the data set.
+	Name string `json:"name"`
+	// The number of the version, from 1. It never stands for other files.
+	Version uint32 `json:"version"`
+	// The digest that proofs have: that of `file` if there is one, and otherwise that of `directory`.
+	Digest string `json:"digest"`
+	// Its files. For a task, set its `path`, and add it to `directories`.
+	Directory DirectoryRequest `json:"directory"`
+	// The name of the token that added it.
+	AddedBy string `json:"added_by"`
+	// The time at which it was added, in milliseconds since 1970.
+	AddedAtMS uint64 `json:"added_at_ms"`
+	// The file of a data set that is a single file. For a task, set its `path`, and add it to `inputs` instead.
+	File *Input `json:"file"`
+	// The result that it names, such as `j7/download`. Absent for an upload.
+	From string `json:"from"`
 }
 
 // JobCounts describes number of tasks of a job in each state.

@@ -87,6 +87,8 @@ fn tenant_token_accesses_only_its_tenant() {
         &["job", "events"],
         &["job", "cancel"],
         &["job", "rerun", "--all"],
+        &["job", "rerun", "--all", "--memory", "1GiB"],
+        &["job", "compare"],
     ] {
         // Items of blue look like missing ones.
         let told = |id: &str| {
@@ -95,6 +97,12 @@ fn tenant_token_accesses_only_its_tenant() {
         };
         assert_eq!(told("j2"), told("j77"), "{arguments:?}");
         assert_eq!(told("j2").0, 1, "{arguments:?}: {}", told("j2").1);
+    }
+    // The command line asks for the job first, so this goes around it.
+    for (body, expected) in [(r#"{"jobs":["j1"]}"#, "200"), (r#"{"jobs":["j1","j2"]}"#, "404")] {
+        let rest = format!("Connection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        let answer = std::io::read_to_string(site.begun(&red, "POST /v1/runs", &rest)).unwrap();
+        assert!(answer.starts_with(&format!("HTTP/1.1 {expected}")) && !answer.contains("blue"), "{answer}");
     }
     for arguments in [&["task", "status"][..], &["task", "logs"], &["task", "result"], &["task", "cancel"]] {
         let told = |id: &str| {

@@ -162,10 +162,10 @@ mod tests {
             if let Some(example) = short_example(&page) {
                 assert!(<Arguments as clap::Parser>::try_parse_from(example.split(' ')).is_ok(), "{example}");
                 let explained = COMMON_FLAGS.iter().filter(|(.., text)| help.contains(text)).count();
-                // A shell always has a terminal, and is never detached.
+                // A shell always has a terminal, and is neither detached nor a sweep.
                 assert_eq!(
                     COMMON_FLAGS.len() - explained,
-                    if page.path == "grey run" { 0 } else { 2 },
+                    if page.path == "grey run" { 0 } else { 3 },
                     "{help}"
                 );
                 continue;

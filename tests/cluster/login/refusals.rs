@@ -67,7 +67,7 @@ fn failed_login_of_a_browser_names_its_reason_and_gives_no_session() {
     }
     get(&back, &cookie.replace("nonce=", "nonce=0")).fails(401, "nonce differs");
     drop(secret);
-    get(&back, &cookie).fails(502, "cannot read the client's secret");
+    get(&back, &cookie).fails(502, "cannot read the client&#39;s secret");
 }
 
 #[test]

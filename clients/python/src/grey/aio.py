@@ -31,6 +31,10 @@ if TYPE_CHECKING:
         ClusterStatus,
         ContentDeleted,
         ContradictionList,
+        DataAdded,
+        DataList,
+        DataRequest,
+        DataVersion,
         DemandList,
         DisconnectSetting,
         DryRun,
@@ -49,6 +53,7 @@ if TYPE_CHECKING:
         IssuingKeyStatus,
         JobCache,
         JobCreated,
+        JobDescription,
         JobGpus,
         JobProgress,
         JobStages,
@@ -88,9 +93,12 @@ if TYPE_CHECKING:
         QuotaLimits,
         QuotaRequest,
         ReputationList,
+        RerunRequest,
         RetentionTimes,
         RootFile,
         RootLoginRequest,
+        RunList,
+        RunsRequest,
         SamplingRequest,
         SamplingStatus,
         ScheduleList,
@@ -293,6 +301,14 @@ class AsyncClient:
         """
         return await self._run(self.client.upload, content)
 
+    async def upload_data(self, name: str, path: str | PathLike[str]) -> DataAdded:
+        """Store a directory or a file as the next version of a data set, as `grey data add` does."""
+        return await self._run(self.client.upload_data, name, path)
+
+    async def download_data(self, name: str, path: str | PathLike[str]) -> DataVersion:
+        """Copy a data set such as `mnist` or `mnist@3` to a path, as `grey data get` does."""
+        return await self._run(self.client.download_data, name, path)
+
     async def missing_blobs(self, digests: Iterable[str]) -> list[str]:
         """Check up to 1,000 SHA-256 digests, and return those whose data the cluster does not have."""
         return await self._run(self.client.missing_blobs, digests)
@@ -353,6 +369,39 @@ class AsyncClient:
         Without `after`, events begin when you start to iterate, so a finished job has none. Use `wait_job` for that.
         """
         return self._iterate(self.client.events, job, after=after)
+
+    async def compare(
+        self,
+        *jobs: str,
+        sort: str | Sequence[str] = (),
+        reverse: bool = False,
+        metrics: str | Sequence[str] = (),
+        name: str | None = None,
+        search: str | None = None,
+        labels: Mapping[str, str] | Sequence[str] = (),
+        state: str | None = None,
+        tenant: str | None = None,
+        limit: int | None = None,
+        all_projects: bool = False,
+    ) -> list[dict[str, Any]]:
+        """The table of `grey job compare`, with a dictionary for each task. `pandas.DataFrame` takes it as it is.
+
+        Without `jobs`, it has the recent jobs of the project around the working directory that match the filters.
+        A missing value is `None`. `metrics` are patterns of further output files with metrics.
+        """
+        return await self._run(
+            self.client.compare,
+            sort=sort,
+            reverse=reverse,
+            metrics=metrics,
+            name=name,
+            search=search,
+            labels=labels,
+            state=state,
+            tenant=tenant,
+            limit=limit,
+            all_projects=all_projects,
+        )
 
     async def logs(self, task: str, stream: Stream = "stdout", *, offset: int = 0, attempt: int | None = None) -> bytes:
         """Return the output of a task so far."""
@@ -670,8 +719,34 @@ class AsyncClient:
         """Serve a local cluster's web page on the loopback interface, and get its URL and token."""
         return await self._run(self.client.open_web_page)
 
+    async def list_data_sets(self, *, tenant: str | None = None) -> DataList:
+        """List the latest version of each data set of a tenant."""
+        return await self._run(self.client.list_data_sets, tenant=tenant)
+
+    async def add_data_version(self, body: DataRequest, *, tenant: str | None = None) -> DataAdded:
+        """Store files as the next version of a data set, unless its latest version has them."""
+        return await self._run(self.client.add_data_version, body, tenant=tenant)
+
+    async def delete_data(self, data: str, *, tenant: str | None = None) -> DataList:
+        """Delete one version of a data set, or without a number all of them.
+
+        Jobs and schedules keep their files.
+        """
+        return await self._run(self.client.delete_data, data, tenant=tenant)
+
+    async def get_data_version(self, data: str, *, tenant: str | None = None) -> DataVersion:
+        """Get a version of a data set, by default the latest one."""
+        return await self._run(self.client.get_data_version, data, tenant=tenant)
+
+    async def list_data_versions(self, data: str, *, tenant: str | None = None) -> DataList:
+        """List the versions of a data set."""
+        return await self._run(self.client.list_data_versions, data, tenant=tenant)
+
     async def fairness(self, *, over_ms: int | None = None) -> FairnessReport:
-        """Get the fair shares of all tenants, and what they were owed and got."""
+        """Get the fair shares of tenants, and what they were owed and got.
+
+        A tenant sees only its own.
+        """
         return await self._run(self.client.fairness, over_ms=over_ms)
 
     async def get_identity(self) -> Identity:
@@ -707,6 +782,13 @@ class AsyncClient:
         """List the contradicted results that a job has, took from the cache, or builds on."""
         return await self._run(self.client.list_contradictions, job, from_=from_, last=last, limit=limit)
 
+    async def get_job_description(self, job: str) -> JobDescription:
+        """Get the description that a client has stored with a job.
+
+        It can have the values of variables.
+        """
+        return await self._run(self.client.get_job_description, job)
+
     async def get_job_gpus(self, job: str) -> JobGpus:
         """Get the use of GPUs by a job, and find those that are held and idle."""
         return await self._run(self.client.get_job_gpus, job)
@@ -714,6 +796,12 @@ class AsyncClient:
     async def get_job_progress(self, job: str) -> JobProgress:
         """Get the progress of a job over time, its rate and its remaining time."""
         return await self._run(self.client.get_job_progress, job)
+
+    async def rerun_job_with_changes(
+        self, job: str, body: RerunRequest, *, which: str | None = None, tasks: str | None = None
+    ) -> JobCreated:
+        """Submit tasks or stages of a job again, with other resources, variables or packages."""
+        return await self._run(self.client.rerun_job_with_changes, job, body, which=which, tasks=tasks)
 
     async def list_job_stages(self, job: str) -> JobStages:
         """List the stages of a job, and which of them wait for others."""
@@ -880,6 +968,10 @@ class AsyncClient:
         return await self._run(
             self.client.list_signed_results, worker=worker, tenant=tenant, cursor=cursor, limit=limit
         )
+
+    async def list_runs(self, body: RunsRequest) -> RunList:
+        """List the tasks of up to 1000 jobs with their parameters and metrics."""
+        return await self._run(self.client.list_runs, body)
 
     async def list_schedules(self, *, tenant: str | None = None) -> ScheduleList:
         """List the schedules of a tenant."""

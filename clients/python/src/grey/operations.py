@@ -20,6 +20,10 @@ if TYPE_CHECKING:
         ClusterStatus,
         ContentDeleted,
         ContradictionList,
+        DataAdded,
+        DataList,
+        DataRequest,
+        DataVersion,
         DemandList,
         DisconnectSetting,
         DryRun,
@@ -35,6 +39,7 @@ if TYPE_CHECKING:
         IssuingKeyStatus,
         JobCache,
         JobCreated,
+        JobDescription,
         JobGpus,
         JobProgress,
         JobStages,
@@ -73,9 +78,12 @@ if TYPE_CHECKING:
         QuotaLimits,
         QuotaRequest,
         ReputationList,
+        RerunRequest,
         RetentionTimes,
         RootFile,
         RootLoginRequest,
+        RunList,
+        RunsRequest,
         SamplingRequest,
         SamplingStatus,
         ScheduleList,
@@ -383,8 +391,46 @@ class Operations:
         """Serve a local cluster's web page on the loopback interface, and get its URL and token."""
         return cast("WebPage", self.request("POST", "/v1/cluster/web"))
 
+    def list_data_sets(self, *, tenant: str | None = None) -> DataList:
+        """List the latest version of each data set of a tenant."""
+        return cast("DataList", self.request("GET", "/v1/data", query={"tenant": tenant or self.tenant}))
+
+    def add_data_version(self, body: DataRequest, *, tenant: str | None = None) -> DataAdded:
+        """Store files as the next version of a data set, unless its latest version has them."""
+        return cast(
+            "DataAdded",
+            self.request("POST", "/v1/data", query={"tenant": tenant or self.tenant}, json=body, repeatable=True),
+        )
+
+    def delete_data(self, data: str, *, tenant: str | None = None) -> DataList:
+        """Delete one version of a data set, or without a number all of them.
+
+        Jobs and schedules keep their files.
+        """
+        return cast(
+            "DataList",
+            self.request("DELETE", f"/v1/data/{quote(data, safe='')}", query={"tenant": tenant or self.tenant}),
+        )
+
+    def get_data_version(self, data: str, *, tenant: str | None = None) -> DataVersion:
+        """Get a version of a data set, by default the latest one."""
+        return cast(
+            "DataVersion",
+            self.request("GET", f"/v1/data/{quote(data, safe='')}", query={"tenant": tenant or self.tenant}),
+        )
+
+    def list_data_versions(self, data: str, *, tenant: str | None = None) -> DataList:
+        """List the versions of a data set."""
+        return cast(
+            "DataList",
+            self.request("GET", f"/v1/data/{quote(data, safe='')}/versions", query={"tenant": tenant or self.tenant}),
+        )
+
     def fairness(self, *, over_ms: int | None = None) -> FairnessReport:
-        """Get the fair shares of all tenants, and what they were owed and got."""
+        """Get the fair shares of tenants, and what they were owed and got.
+
+        A tenant sees only its own.
+        """
         return cast("FairnessReport", self.request("GET", "/v1/fairness", query={"over_ms": over_ms}))
 
     def get_identity(self) -> Identity:
@@ -436,6 +482,13 @@ class Operations:
             ),
         )
 
+    def get_job_description(self, job: str) -> JobDescription:
+        """Get the description that a client has stored with a job.
+
+        It can have the values of variables.
+        """
+        return cast("JobDescription", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/description"))
+
     def get_job_gpus(self, job: str) -> JobGpus:
         """Get the use of GPUs by a job, and find those that are held and idle."""
         return cast("JobGpus", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/gpus"))
@@ -443,6 +496,17 @@ class Operations:
     def get_job_progress(self, job: str) -> JobProgress:
         """Get the progress of a job over time, its rate and its remaining time."""
         return cast("JobProgress", self.request("GET", f"/v1/jobs/{quote(job, safe='')}/progress"))
+
+    def rerun_job_with_changes(
+        self, job: str, body: RerunRequest, *, which: str | None = None, tasks: str | None = None
+    ) -> JobCreated:
+        """Submit tasks or stages of a job again, with other resources, variables or packages."""
+        return cast(
+            "JobCreated",
+            self.request(
+                "POST", f"/v1/jobs/{quote(job, safe='')}/rerun-with", query={"which": which, "tasks": tasks}, json=body
+            ),
+        )
 
     def list_job_stages(self, job: str) -> JobStages:
         """List the stages of a job, and which of them wait for others."""
@@ -616,6 +680,10 @@ class Operations:
                 "GET", "/v1/results", query={"worker": worker, "tenant": tenant, "cursor": cursor, "limit": limit}
             ),
         )
+
+    def list_runs(self, body: RunsRequest) -> RunList:
+        """List the tasks of up to 1000 jobs with their parameters and metrics."""
+        return cast("RunList", self.request("POST", "/v1/runs", json=body))
 
     def list_schedules(self, *, tenant: str | None = None) -> ScheduleList:
         """List the schedules of a tenant."""

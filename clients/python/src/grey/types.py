@@ -562,6 +562,57 @@ class CopyStatus(TypedDict):
     needed: int
 
 
+class DataAdded(TypedDict):
+    """The latest version of a data set, after a request to add one."""
+
+    # False if it had them before the request.
+    is_new: bool
+    # The version that has the files.
+    latest: DataVersion
+
+
+class DataList(TypedDict):
+    """Versions of data sets."""
+
+    # By name, and then oldest first.
+    versions: list[DataVersion]
+
+
+class _DataRequest(TypedDict):
+    # The name of the data set.
+    name: str
+
+
+class DataRequest(_DataRequest, total=False):
+    """The files for the next version of a data set: exactly one of `directory`, `file` and `from`."""
+
+    directory: DirectoryRequest | None
+    file: InputRequest | None
+    # With `from`: only this directory or file among the output files.
+    path: str | None
+
+
+class _DataVersion(TypedDict):
+    # The time at which it was added, in milliseconds since 1970.
+    added_at_ms: int
+    # The name of the token that added it.
+    added_by: str
+    # The digest that proofs have: that of `file` if there is one, and otherwise that of `directory`.
+    digest: str
+    # Its files. For a task, set its `path`, and add it to `directories`.
+    directory: DirectoryRequest
+    # The name of the data set.
+    name: str
+    # The number of the version, from 1. It never stands for other files.
+    version: int
+
+
+class DataVersion(_DataVersion, total=False):
+    """A version of a data set."""
+
+    file: InputRequest | None
+
+
 class _DemandKind(TypedDict):
     # The CPU of each task, in thousandths of a core.
     cpu_millicores: int
@@ -855,7 +906,7 @@ class FairnessReport(_FairnessReport, total=False):
     """The fair shares of tenants in a period that ends now: owed and received."""
 
     # Jain's fairness index over the fraction of its share that each tenant received. 1 is fair, and 1 / n means that
-    # one of n tenants got everything. Absent if nothing was owed.
+    # one of n tenants got everything. Absent if nothing was owed, and for the token of a tenant.
     fairness_index: float | None
     # Attempts before this time may be missing, because their records were removed. Absent if nothing was removed.
     incomplete_before_ms: int | None
@@ -1210,6 +1261,13 @@ class JobCreated(_JobCreated, total=False):
     notes: list[str]
 
 
+class JobDescription(TypedDict, total=False):
+    """The way in which a client has made a job. Nobody has signed it."""
+
+    # The text that came with the job, if there was one.
+    description: str | None
+
+
 class JobGpus(TypedDict):
     """The use of GPUs by a job."""
 
@@ -1259,6 +1317,9 @@ class JobRequest(_JobRequest, total=False):
     after_any: list[str]
     # Jobs that must finish without success before this one starts. If one succeeds, this job is cancelled.
     after_failure: list[str]
+    # The task file and the flags from which a client has made the job, for `grey job publish`. The cluster only
+    # stores it.
+    description: str | None
     # Labels.
     labels: dict[str, str]
     # Cancel the remaining tasks when more tasks than this have failed permanently; never when left out.
@@ -1578,6 +1639,15 @@ class MemberRequest(TypedDict, total=False):
     remove: bool
     # The id of a token, or at least its first 8 digits.
     token: str | None
+
+
+class Metric(TypedDict):
+    """A number that a task has written."""
+
+    # Its keys, joined by dots.
+    name: str
+    # A number as JSON spells it, or `NaN`, `Infinity` or `-Infinity`.
+    value: str
 
 
 class _MountRequest(TypedDict):
@@ -2142,6 +2212,22 @@ class ReputationList(TypedDict):
     workers: list[WorkerReputation]
 
 
+class RerunRequest(TypedDict, total=False):
+    """The ways in which a rerun differs from its job."""
+
+    changes: TaskRequest | None
+    # The description of the new job; that of the old one when left out.
+    description: str | None
+    # Runs all tasks of these stages, and of those that depend on them. It excludes `which` and `tasks`.
+    from_stages: list[str]
+    # Labels that add to those of the job, or replace them.
+    labels: dict[str, str]
+    # Runs all tasks of these stages, and of those on which they depend. With `from_stages`, a stage must meet both.
+    until_stages: list[str]
+    # Whether the tasks lose their environment.
+    without_environment: bool
+
+
 class ResultNote(TypedDict):
     """A fact about an attempt."""
 
@@ -2236,6 +2322,42 @@ class RootLoginRequest(TypedDict):
     valid_ms: int
 
 
+class _Run(TypedDict):
+    # The task.
+    task: TaskStatus
+
+
+class Run(_Run, total=False):
+    """A task with its metrics. They are read from its output files, which its worker has signed."""
+
+    # The commit that its job has recorded.
+    commit: str | None
+    # The versions of its job's data sets, by their names.
+    data: dict[str, str]
+    # Whether the files of its job differed from that commit.
+    differs_from_commit: bool
+    # Its metrics, in the order of their files.
+    metrics: list[Metric]
+    # For a task without metrics: the last line of its standard output. It begins with `…` if there was more.
+    output: str | None
+    # A sentence for each file of metrics that could not be read.
+    problems: list[str]
+    # Its variables, without credentials and those that describe a machine. A caller who may not submit gets none.
+    variables: dict[str, str]
+
+
+class _RunList(TypedDict):
+    # The runs.
+    runs: list[Run]
+
+
+class RunList(_RunList, total=False):
+    """A page of runs, lowest task first."""
+
+    # Give it as `cursor` to see the next page; absent on the last one.
+    next: str | None
+
+
 class RunningTask(TypedDict):
     """A task in the queue that runs."""
 
@@ -2245,6 +2367,20 @@ class RunningTask(TypedDict):
     node: str
     # The time since the start of its attempt, in milliseconds.
     running_ms: int
+
+
+class _RunsRequest(TypedDict):
+    # Jobs such as `j7`.
+    jobs: list[str]
+
+
+class RunsRequest(_RunsRequest, total=False):
+    """The jobs whose tasks a client compares."""
+
+    # The `next` of the previous page.
+    cursor: str | None
+    # Patterns of further output files with metrics. Each matches the end of a path.
+    metrics: list[str]
 
 
 class _SamplingRequest(TypedDict):
@@ -2529,8 +2665,12 @@ class _StageStatus(TypedDict):
 class StageStatus(_StageStatus, total=False):
     """A stage of a job."""
 
-    # How many tasks have succeeded; absent if the job has finished and not all of them succeeded.
+    # How many tasks are cancelled; absent if the server could not count them in time.
+    cancelled: int | None
+    # How many tasks have succeeded; absent if the server could not count them in time.
     completed: int | None
+    # How many tasks have failed permanently; absent if the server could not count them in time.
+    failed: int | None
 
 
 class _StoppedAttempt(TypedDict):
@@ -3252,6 +3392,9 @@ class TenantStatus(_TenantStatus, total=False):
     # The tenant's quota.
     quota: TenantQuota
     quota_parts: QuotaParts | None
+    # The amounts that its tasks and its stored data hold, by the name of each limit in force, such as
+    # `max_devices.gpu`. Shares of devices are rounded up. Servers of 0.5.0 do not send them.
+    quota_used: dict[str, int]
     room: TenantRoom | None
     # CPU reserved by the running tasks, in thousandths of a core.
     running_cpu_millicores: int | None

@@ -226,6 +226,10 @@ impl Numbers {
             }
             // TOML allows `1_000`.
             Value::Bare(text) => number(&text.replace('_', "")),
+            // A hash such as "12e999" is no number.
+            Value::Text(text) if text.contains(['e', 'E']) && text.parse().is_ok_and(f64::is_infinite) => {
+                None
+            }
             // Scripts round with a format string, and some libraries write NaN as a text.
             Value::Text(text) => number(text.trim()),
             Value::Null(_) | Value::List(_) => None,
@@ -313,6 +317,7 @@ mod tests {
                 "steps = 1_000\nday = 2027-01-08\n[test]\nacc = +inf\n",
                 "steps=1000 test.acc=Infinity",
             ),
+            ("metrics.json", r#"{"loss": -1e999}"#, "loss=-Infinity"),
             ("out/score.txt", "0.75\n", "score=0.75"),
         ] {
             assert_eq!(read(&[(path, text.as_bytes())]), expected);

@@ -89,6 +89,11 @@ pub fn translated(line: &str) -> Result<Option<String>, String> {
                                the result of `grey environment build --json`";
                 reader.problems.note(&[name.into()], message);
             }
+            Some(_) if name == "metrics" => {
+                let message = "a stream cannot name files of metrics; write metrics.json, or give their name to \
+                               `grey job compare --metrics`";
+                reader.problems.note(&[name.into()], message);
+            }
             Some(field) => {
                 request.remove(name);
                 let value = reader.read_key(name, node, &field.shape);
@@ -167,7 +172,8 @@ mod tests {
     #[test]
     fn line_of_the_api_stays_as_it_is() {
         let renamed = TASK.fields().filter(|field| {
-            field.api != field.name && !["directories", "environment_layers"].contains(&field.api)
+            field.api != field.name
+                && !["directories", "environment_layers", "optional_outputs"].contains(&field.api)
         });
         let keys: String = renamed.map(|field| format!("\"{}\":null,", field.api)).collect();
         let keys = keys

@@ -93,9 +93,8 @@ pub fn verify(
     reporter: &dyn Reporter,
 ) -> Result<Report, Error> {
     let mut findings = Findings::default();
-    let read = reporter
-        .during_blocking("checking the proofs", || reading::read(path, root, given.quorum, &mut findings));
-    let mut chain = read.map_err(|problem| Error {
+    let read = || reading::read(path, root, given.quorum, &mut findings);
+    let mut chain = reporter.during_blocking("checking the proofs", read).map_err(|problem| Error {
         code: Some("proof_unreadable"),
         ..Error::failed(format!("{}: {problem}", name.display()))
     })?;
@@ -110,18 +109,8 @@ pub fn verify(
     let compared = given
         .task_file
         .map(|path| compare(path, checkout.as_ref(), &chain, &images, given, &mut findings, reporter));
-    // The user knows the files of a commit by their paths in the work tree.
-    let renamed = |error: Error| match &checkout {
-        Some(Checkout { top, commit, .. }) => Error {
-            message: error.message.replace(&format!("{}/", top.display()), &format!("{commit:.7}:")),
-            hint: error.hint.or_else(|| {
-                Some("if the study has data that is not in Git, put it into your clone".to_owned())
-            }),
-            ..error
-        },
-        None => error,
-    };
-    let mut compared = compared.transpose().map_err(renamed)?;
+    let mut compared =
+        compared.transpose().map_err(|error| with_paths_of_work_tree(error, checkout.as_ref()))?;
     let mut data = compared.as_mut().map(|compared| core::mem::take(&mut compared.data)).unwrap_or_default();
     reporter.during_blocking("hashing the data sets", || {
         data::check(&mut data, given.data, checkout.as_ref(), &chain, &mut findings)
@@ -205,6 +194,17 @@ pub fn verify(
         overview::last_line(&verdict, &commit, given.task_file.is_some())
     );
     Ok(Report { holds: verdict.holds, document: verdict.added_to(report), text })
+}
+
+/// The user knows the files of a commit by their paths in the work tree.
+fn with_paths_of_work_tree(error: Error, checkout: Option<&Checkout>) -> Error {
+    let Some(Checkout { top, commit, .. }) = checkout else { return error };
+    let advice = "if the study has data that is not in Git, put it into your clone";
+    Error {
+        message: error.message.replace(&format!("{}/", top.display()), &format!("{commit:.7}:")),
+        hint: error.hint.or_else(|| Some(advice.to_owned())),
+        ..error
+    }
 }
 
 fn count_converted(signed: &results::Signed<'_>, inputs: Option<&Inputs>, findings: &mut Findings) {

@@ -24,10 +24,10 @@ pub struct CompareArguments {
     /// Jobs, such as j17 or their names, or some of their tasks as JOB/STAGE [default: this project's recent jobs]
     #[arg(value_name = "JOB")]
     jobs: Vec<String>,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Table")]
     table: TableArguments,
     /// Also read the metrics in the output files whose paths end like this; may be repeated
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long, value_name = "PATTERN", help_heading = "Table")]
     metrics: Vec<String>,
     /// Also jobs that were submitted from other directories
     #[arg(long, help_heading = "Filters")]
