@@ -107,6 +107,8 @@ class AsyncClient:
 def method_of(method: ast.FunctionDef) -> str:
     """The text of an asynchronous method."""
     names = [argument.arg for argument in method.args.args[1:]]
+    if method.args.vararg:
+        names.append(f"*{method.args.vararg.arg}")
     keywords = [f"{argument.arg}={argument.arg}" for argument in method.args.kwonlyargs]
     call = ", ".join([f"self.client.{method.name}", *names, *keywords])
     returned = ast.unparse(method.returns) if method.returns else "None"

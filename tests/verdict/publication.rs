@@ -33,7 +33,7 @@ fn stranger_verifies_a_published_sweep_and_sees_its_metrics() {
     publish(&author);
     author.exits(0, "grey down");
     let verdict = author.home.runs(VERIFY);
-    assert_has(&verdict, &["sh train.sh {rate}", "loss", "The study is verified."]);
+    assert_has(&verdict, &[r#"["sh", "train.sh", "{rate}"]"#, "loss", "The study is verified."]);
     let metrics = &author.home.reads(&format!("{VERIFY} --json"))["metrics"];
     assert_eq!([&metrics[0]["rate"], &metrics[0]["loss"], &metrics[1]["loss"]], [2, 20, 30]);
 }
@@ -86,7 +86,7 @@ fn study_is_published_only_once_its_files_are_committed() {
 #[test]
 fn credential_is_published_only_on_request() {
     let author = author();
-    author.exits(0, &SWEEP.replace("-e", "-e HF_TOKEN=hush -e"));
+    author.exits(0, &SWEEP.replace("-e SCALE", "-e HF_TOKEN=hush -e SCALE"));
     let ran = author.exits(1, "grey job publish --out ../study");
     assert_has(&ran.errors, &["--disclose HF_TOKEN"]);
     assert!(!(ran.text + &ran.errors).contains("hush") && !author.home.file("study").exists());

@@ -10,7 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pandas
+import pandas as pd
 import pytest
 from conftest import run
 
@@ -22,7 +22,8 @@ WITHOUT_TELEMETRY = {"MLFLOW_DISABLE_TELEMETRY": "true", "DO_NOT_TRACK": "true",
 FIT = """
 import json, sys
 depth = int(sys.argv[1])
-json.dump({1: {"loss": float("nan")}, 2: {"loss": 0.1 + 0.2}, 3: {"test": {"auc": 1}}}[depth], open("metrics.json", "w"))
+metrics = {1: {"loss": float("nan")}, 2: {"loss": 0.1 + 0.2}, 3: {"test": {"auc": 1}}}[depth]
+json.dump(metrics, open("metrics.json", "w"))
 """
 TRACKED = """
 import sys, mlflow, wandb
@@ -37,7 +38,7 @@ READ_MLFLOW = "import mlflow; print(sorted(run.data.metrics['loss'] for run in m
 def test_compare_gives_pandas_the_numbers_of_the_projects_runs(client, project):
     (project / "fit.py").write_text(FIT)
     assert run("run", "--each", "depth=1..3", sys.executable, "fit.py", "{depth}").returncode == 0
-    table = pandas.DataFrame(client.compare(sort="loss"))
+    table = pd.DataFrame(client.compare(sort="loss"))
     assert list(table["depth"]) == [2, 1, 3]
     assert (table["loss"].dtype, table["loss"][0], table["test.auc"][2]) == (float, 0.1 + 0.2, 1)
     rows = client.compare(table["job"][0])

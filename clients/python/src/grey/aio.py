@@ -391,6 +391,7 @@ class AsyncClient:
         """
         return await self._run(
             self.client.compare,
+            *jobs,
             sort=sort,
             reverse=reverse,
             metrics=metrics,

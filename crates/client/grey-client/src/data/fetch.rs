@@ -76,7 +76,9 @@ pub async fn fetch(
     let version = client.call(calls::get_data_version(&wanted.to_string()).tenant(tenant)).await?;
     let mut path = path.to_owned();
     // As with `cp`, a file keeps its name in a directory.
-    if let Some(file) = version.file.as_ref().filter(|_| path.is_dir()) {
+    if let Some(file) = &version.file
+        && path.is_dir()
+    {
         path.push(file_name(&file.path)?);
     }
     let staging = staging_for(&path);

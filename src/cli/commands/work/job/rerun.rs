@@ -207,7 +207,8 @@ fn ranges(tasks: &[String]) -> Result<String, Error> {
     let mut ranges: Vec<(&str, &str)> = Vec::new();
     for task in tasks {
         let (first, last) = task.split_once("..").unwrap_or((task, task));
-        let (first, last) = (segment(first)?, segment(last)?);
+        let first = segment(first)?;
+        let last = segment(last)?;
         let ascends =
             |first, last| number(first).zip(number(last)).is_some_and(|(first, last)| first <= last);
         match ranges.last_mut() {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::PathBuf;
 
+use grey_directory::digest_of_listing;
 use grey_inputs::{Comparison, Inputs, Upload};
 use grey_proof::Digest;
 use grey_proof::provenance::{GivenInputs, Input, InputKind, Item};
@@ -60,7 +61,12 @@ impl<'a> Files<'a> {
 
     /// Compares a directory whose digest differs entry by entry, if the bundle has the entries.
     fn directory(&mut self, own: Digest, signed: Digest) -> Option<&Comparison> {
-        let entries = self.chain.listings.get(&signed)?;
+        let entries = match self.chain.listings.get(&signed) {
+            Some(entries) => &entries[..],
+            // A bundle has no line for an empty directory, such as a project with only its task file.
+            None if digest_of_listing(&[]).ok() == Some(signed) => &[],
+            None => return None,
+        };
         let without_evidence = |mut found: Comparison| {
             let is_evidence = |path: &String| is_among(self.evidence, &found.top.join(path));
             found.differences.retain(|(path, change)| *change != Change::New || !is_evidence(path));
