@@ -177,6 +177,15 @@ fn recover_restarts_cluster_from_one_remaining_server() {
     cluster.start_worker("w1");
     wait_until("the worker is there", || cluster.workers() == 1);
     run_large(&cluster);
+    // A majority has an output before the result counts, and the others soon after.
+    let output = grey_proof::Digest::of(&[7; 200_000]).to_string();
+    wait_until("the server that will remain has the output", || {
+        let folders = std::fs::read_dir(cluster.path("s2/blobs")).unwrap().flatten();
+        let mut files = folders.flat_map(|folder| folder.path().read_dir().into_iter().flatten().flatten());
+        files.any(|file| output.ends_with(file.file_name().to_str().unwrap()))
+    });
+    // However long this task has run, the cluster does not wait for its worker to return.
+    cluster.ok(&["cluster", "disconnect", "--default", "0s"]);
     let waits = cluster.json(&["submit", cluster.task_file("waits", "sleep 600").to_str().unwrap()]);
     wait_until("it runs", || {
         cluster
@@ -184,10 +193,6 @@ fn recover_restarts_cluster_from_one_remaining_server() {
             .is_some_and(|job| job["counts"]["running"] == 1)
     });
     wait_until("all servers have the same state", || cluster.states_agree(3));
-    // A majority has its content before the result counts, and the others soon after.
-    wait_until("all servers have its file and its time", || {
-        (1..=3).all(|number| cluster.blobs(&format!("s{number}")) == 2)
-    });
     let number = cluster.node("s2").unwrap()["server"].as_u64().unwrap();
     // `recover` refuses to give up data that running servers still have.
     let running = recover(&cluster, "s2", &["--yes"]);

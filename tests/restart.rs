@@ -87,6 +87,8 @@ fn printed() -> String {
 #[test]
 fn task_of_killed_worker_continues_and_counts_once() {
     let cluster = with_worker();
+    // On a busy machine, a restart can take longer than the lease.
+    cluster.ok(&["cluster", "disconnect", "--default", "10m"]);
     let job = submit(&cluster, "long", &noting(&cluster, "go"));
     wait_until("the task runs", || runs(&cluster, &job) && !notes(&cluster).is_empty());
     let shim_before = cluster.shim("w1").expect("a worker has a shim");
