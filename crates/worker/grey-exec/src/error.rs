@@ -15,6 +15,13 @@ pub enum ExecError {
         /// The number of attempts that the shim holds.
         attempts: usize,
     },
+    /// The kernel is too old, or a seccomp filter hides these calls.
+    #[error(
+        "tasks cannot run on this machine, because its kernel or its seccomp filter lacks the system call(s) {}; Linux \
+         5.9 and RHEL 8.9 have them",
+        names.join(", ")
+    )]
+    MissingCalls { names: Vec<&'static str> },
     /// The directory for attempts cannot be created, read or cleaned.
     #[error("the work directory {path} cannot be used: {source}; its files must belong to the user of Grey")]
     WorkDirectory {

@@ -177,6 +177,10 @@ impl ProcessExecutor {
                 expected: "between 1 and 16384",
             });
         }
+        let names = crate::os::required_calls::missing();
+        if !names.is_empty() {
+            return Err(ExecError::MissingCalls { names });
+        }
         options.max_running = options.max_running.min(attempts_with_descriptors());
         let work = WorkDirectory::open(&options.work_dir)?;
         // In version 2 of cgroups, this may move the process into another group, and the shim has to follow.

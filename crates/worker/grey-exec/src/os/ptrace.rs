@@ -9,6 +9,7 @@ use rustix::process::Pid;
 
 // The types of these constants differ between C libraries.
 const CONT: c_long = 7;
+const GETREGSET: c_long = 0x4204;
 const SEIZE: c_long = 0x4206;
 const LISTEN: c_long = 0x4208;
 const GET_SYSCALL_INFO: c_long = 0x420e;
@@ -73,13 +74,53 @@ pub(crate) fn resume(process: Pid) {
     let _ = request(CONT, process, 0);
 }
 
-pub(crate) fn call(process: Pid) -> io::Result<Call> {
-    let (mut call, process) = (Call::default(), c_long::from(process.as_raw_nonzero().get()));
+/// The call at which a process has stopped. `native` is the identifier of this program's architecture.
+pub(crate) fn call(process: Pid, native: u32) -> io::Result<Call> {
+    let mut call = Call::default();
+    let pid = c_long::from(process.as_raw_nonzero().get());
     // SAFETY: the kernel writes at most the given size, and all bytes are valid for a `Call`.
+    let result =
+        unsafe { libc::syscall(libc::SYS_ptrace, GET_SYSCALL_INFO, pid, size_of::<Call>(), &raw mut call) };
+    match checked(result) {
+        Ok(()) => Ok(call),
+        // RHEL 8 does not know this request.
+        Err(error) if error.raw_os_error() == Some(libc::EIO) => call_in_registers(process, native),
+        Err(error) => Err(error),
+    }
+}
+
+/// Reads a call from the registers. One of another architecture, such as that of a 32-bit program, is left empty.
+fn call_in_registers(process: Pid, native: u32) -> io::Result<Call> {
+    let mut registers = [0u64; 34];
+    let mut buffer =
+        libc::iovec { iov_base: registers.as_mut_ptr().cast(), iov_len: size_of_val(&registers) };
+    let pid = c_long::from(process.as_raw_nonzero().get());
+    // SAFETY: the kernel writes at most the length of the buffer, and then stores how much it has written.
     checked(unsafe {
-        libc::syscall(libc::SYS_ptrace, GET_SYSCALL_INFO, process, size_of::<Call>(), &raw mut call)
+        libc::syscall(libc::SYS_ptrace, GETREGSET, pid, c_long::from(libc::NT_PRSTATUS), &raw mut buffer)
     })?;
-    Ok(call)
+    let of = |number, arguments| Call { architecture: native, number, arguments, ..Call::default() };
+    match *registers.get(..buffer.iov_len / size_of::<u64>()).unwrap_or_default() {
+        [_, _, _, _, _, _, _, r10, r9, r8, _, _, rdx, rsi, rdi, number, rip, ref rest @ ..]
+            if cfg!(target_arch = "x86_64") && rest.len() == 10 =>
+        {
+            // A 64-bit program can make a 32-bit call with another instruction.
+            const SYSCALL: [u8; 2] = [0x0f, 0x05];
+            let mut instruction = [0; 2];
+            read(process, rip.wrapping_sub(2), &mut instruction)?;
+            Ok(if instruction == SYSCALL {
+                of(number, [rdi, rsi, rdx, r10, r8, r9])
+            } else {
+                Call::default()
+            })
+        }
+        [x0, x1, x2, x3, x4, x5, _, _, number, ref rest @ ..]
+            if cfg!(target_arch = "aarch64") && rest.len() == 25 =>
+        {
+            Ok(of(number, [x0, x1, x2, x3, x4, x5]))
+        }
+        _ => Ok(Call::default()),
+    }
 }
 
 /// Fills a buffer from the memory of a process.

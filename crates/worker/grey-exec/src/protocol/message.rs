@@ -140,7 +140,7 @@ pub(crate) enum FromShim {
     Held(AttemptId, Fence, Clock),
     /// The end of the list of held attempts.
     Ready,
-    /// The program of an attempt runs. A pidfd of its guard comes along, to wait for its end.
+    /// The program of an attempt runs. A handle of its guard comes along, to wait for its end.
     Started(AttemptId),
     /// An attempt has ended.
     Ended(AttemptId, End),

@@ -110,7 +110,7 @@ fn trace(socket: UnixStream, plan: &Plan) {
         // Only a first call shows that the filter works.
         let paths = paths.get_or_insert_with(begin);
         if paths.notes.is_open()
-            && let Err(error) = ptrace::call(process).and_then(|call| Stopped { process, call }.note(paths, &mut sockets))
+            && let Err(error) = ptrace::call(process, ARCHITECTURE.unwrap_or(0)).and_then(|call| Stopped { process, call }.note(paths, &mut sockets))
             // After these, the call fails, too, or its process was killed.
             && !matches!(error.raw_os_error(), Some(libc::EFAULT | libc::ENOENT | libc::ESRCH))
         {

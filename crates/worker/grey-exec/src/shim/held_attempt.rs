@@ -5,10 +5,11 @@ use std::os::fd::OwnedFd;
 
 use grey_core::{AttemptId, TimeoutWarning};
 use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags};
+use rustix::process::Pid;
 
 use crate::guard::lease::Slot;
 use crate::os::fence::Fence;
+use crate::os::process_handle::ProcessHandle;
 use crate::protocol::message::{Clock, End, FromShim, Halted};
 use crate::protocol::plan::{REPORT_BYTES, Report};
 
@@ -119,9 +120,9 @@ impl Held {
                 Some((FromShim::Ended(attempt, end), Told::Ended, Vec::new()))
             }
             None if self.is_started && self.told < Told::Started => {
-                let guard =
-                    self.guard.and_then(|guard| rustix::process::pidfd_open(guard, PidfdFlags::empty()).ok());
-                Some((FromShim::Started(attempt), Told::Started, guard.into_iter().collect()))
+                let guard = self.guard.and_then(|guard| ProcessHandle::open(guard).ok());
+                let descriptors = guard.into_iter().map(|guard| guard.0).collect();
+                Some((FromShim::Started(attempt), Told::Started, descriptors))
             }
             _ => None,
         }

@@ -12,13 +12,13 @@ use grey_core::{AttemptId, Tolerance};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::net::Shutdown;
-use rustix::process::Signal;
 
 use super::SHIM_TIMEOUT;
 use super::mailbox::{Ending, Mailbox};
 use crate::os::clock::{boot_ns, timespec};
 use crate::os::datagram::{self, Got, Sent};
 use crate::os::fence::Fence;
+use crate::os::process_handle::ProcessHandle;
 use crate::protocol::message::{Clock, FromShim, MESSAGE_BYTES, ToShim};
 use crate::protocol::record::Kept;
 
@@ -53,8 +53,8 @@ pub(crate) struct Connection(Arc<Shared>);
 
 struct Shared {
     socket: OwnedFd,
-    /// A pidfd of the shim.
-    process: OwnedFd,
+    /// The shim.
+    process: ProcessHandle,
     wake: OwnedFd,
     state: Mutex<State>,
     /// Whether this worker leaves its attempts to the next one.
@@ -81,7 +81,7 @@ impl Connection {
     /// process started the shim, with whether the shim may outlive this process.
     pub(crate) fn new(
         socket: OwnedFd,
-        process: OwnedFd,
+        process: ProcessHandle,
         child: Option<(Child, bool)>,
         lease_ns: Arc<AtomicU64>,
         found: &[Found],
@@ -293,7 +293,7 @@ impl Shared {
         let outlives = child.as_ref().is_none_or(|(_, may_outlive)| *may_outlive);
         if !leaving {
             // A shim that does not respond must not hold attempts.
-            let _ = rustix::process::pidfd_send_signal(&self.process, Signal::KILL);
+            self.process.kill();
         }
         if let Some((mut child, _)) = child
             && !(leaving && outlives)

@@ -1,13 +1,13 @@
 //! News from the shim for the thread of an attempt.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use rustix::event::{EventfdFlags, eventfd};
 
-use crate::os::clock::timespec;
+use crate::os::process_handle::ProcessHandle;
 use crate::protocol::message::End;
 
 /// Why the thread of an attempt stops watching it.
@@ -31,8 +31,8 @@ pub(crate) struct News {
 /// Carries news to the thread of an attempt.
 pub(crate) struct Mailbox {
     news: Mutex<News>,
-    /// A pidfd of the guard, once the program runs.
-    guard: Mutex<Option<OwnedFd>>,
+    /// The guard, once the program runs.
+    guard: Mutex<Option<ProcessHandle>>,
     wake: OwnedFd,
 }
 
@@ -44,7 +44,7 @@ impl Mailbox {
 
     /// Reports that the program runs under a guard.
     pub(crate) fn started(&self, guard: Option<OwnedFd>) {
-        *self.guard.lock() = guard;
+        *self.guard.lock() = guard.map(ProcessHandle);
         self.change(|news| news.is_started = true);
     }
 
@@ -65,17 +65,13 @@ impl Mailbox {
     pub(crate) fn wait_for_guard(&self, patience: Duration) {
         let guard = self.guard.lock();
         if let Some(guard) = &*guard {
-            let patience = timespec(u64::try_from(patience.as_nanos()).unwrap_or(u64::MAX));
-            let _ = poll(&mut [PollFd::new(guard, PollFlags::IN)], Some(&patience));
+            guard.wait(patience);
         }
     }
 
     /// The id of the guard's process, once the program runs. Does not wait for [`Mailbox::wait_for_guard`].
     pub(crate) fn guard_pid(&self) -> Option<i32> {
-        let guard = self.guard.try_lock()?;
-        let facts =
-            std::fs::read_to_string(format!("/proc/self/fdinfo/{}", guard.as_ref()?.as_raw_fd())).ok()?;
-        facts.lines().find_map(|line| line.strip_prefix("Pid:")?.trim().parse().ok())
+        self.guard.try_lock()?.as_ref()?.pid()
     }
 
     pub(crate) fn is_over(&self) -> bool {

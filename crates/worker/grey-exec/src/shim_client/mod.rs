@@ -22,12 +22,13 @@ use parking_lot::{Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::sockopt::socket_peercred;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
-use rustix::process::{Pid, PidfdFlags, Signal};
+use rustix::process::Pid;
 
 use crate::cgroup::ownership;
 use crate::error::ExecError;
 use crate::os::clock::timespec;
 use crate::os::datagram::{self, Got};
+use crate::os::process_handle::ProcessHandle;
 use crate::protocol::message::{
     ADDED_TAGS, FromShim, HELD_DESCRIPTORS, MESSAGE_BYTES, PROTOCOL, REQUIRED_TAGS, SEPARATION_TAG, ToShim,
     WATCH_ALL_TAG,
@@ -66,10 +67,10 @@ struct Greeting {
     found: Vec<Found>,
 }
 
-/// A connected shim, with a pidfd of its process.
+/// A connected shim, with its process.
 struct Reached {
     socket: OwnedFd,
-    process: OwnedFd,
+    process: ProcessHandle,
     /// Set if this process started the shim and has to reap it.
     child: Option<Child>,
 }
@@ -165,7 +166,7 @@ impl ShimClient {
         };
         if let Err(error) = greet(&reached).and_then(|greeting| none_of(&greeting.found)) {
             // The process is not a valid shim.
-            let _ = rustix::process::pidfd_send_signal(&reached.process, Signal::KILL);
+            reached.process.kill();
             if let Some(child) = &mut reached.child {
                 let _ = child.wait();
             }
@@ -211,7 +212,7 @@ impl ShimClient {
         }
     }
 
-    fn spawn(&self, socket: OwnedFd) -> io::Result<(Child, OwnedFd)> {
+    fn spawn(&self, socket: OwnedFd) -> io::Result<(Child, ProcessHandle)> {
         let mut child = Command::new(&self.path)
             .arg(LAUNCH_ARGUMENT)
             .env_clear()
@@ -221,12 +222,12 @@ impl ShimClient {
             .stderr(Stdio::null())
             .spawn()?;
         let pid = Pid::from_child(&child);
-        match rustix::process::pidfd_open(pid, PidfdFlags::empty()) {
+        match ProcessHandle::open(pid) {
             Ok(process) => Ok((child, process)),
             Err(error) => {
                 let _ = child.kill();
                 let _ = child.wait();
-                Err(error.into())
+                Err(error)
             }
         }
     }
@@ -322,7 +323,7 @@ fn find(shim_socket: &Path) -> io::Result<Option<(Reached, Greeting)>> {
         )));
     }
     // If the shim answers below, it has lived all the time, so the pid was not reused.
-    let Ok(process) = rustix::process::pidfd_open(peer.pid, PidfdFlags::empty()) else { return Ok(None) };
+    let Ok(process) = ProcessHandle::open(peer.pid) else { return Ok(None) };
     let reached = Reached { socket, process, child: None };
     match greet(&reached) {
         Ok(greeting) if !greeting.found.is_empty() => return Ok(Some((reached, greeting))),
@@ -335,7 +336,7 @@ fn find(shim_socket: &Path) -> io::Result<Option<(Reached, Greeting)>> {
         // A process that does not answer is a stuck shim, or no shim.
         Err(error) => {
             tracing::warn!(%error, "a shim does not respond; killing it and its attempts");
-            let _ = rustix::process::pidfd_send_signal(&reached.process, Signal::KILL);
+            reached.process.kill();
         }
     }
     end(&reached);
@@ -344,12 +345,10 @@ fn find(shim_socket: &Path) -> io::Result<Option<(Reached, Greeting)>> {
 
 /// Waits for the exit of a shim, and kills it after a timeout.
 fn end(reached: &Reached) {
-    let mut descriptors = [PollFd::new(&reached.process, PollFlags::IN)];
-    let patience = timespec(u64::try_from(SHIM_TIMEOUT.as_nanos()).unwrap_or(u64::MAX));
-    if !poll(&mut descriptors, Some(&patience)).is_ok_and(|ready| ready > 0) {
+    if !reached.process.wait(SHIM_TIMEOUT) {
         tracing::warn!("an unused shim does not exit; killing it");
-        let _ = rustix::process::pidfd_send_signal(&reached.process, Signal::KILL);
-        let _ = poll(&mut descriptors, Some(&patience));
+        reached.process.kill();
+        reached.process.wait(SHIM_TIMEOUT);
     }
 }
 
