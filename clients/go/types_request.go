@@ -162,6 +162,9 @@ type TaskRequest struct {
 	// The archives of the task's environment, the lowest first: uploads, or output files of the tenant. They work at
 	// every isolation level.
 	EnvironmentLayers []Content `json:"environment_layers,omitempty"`
+	// The time that it is expected to need until an attempt of its job has finished, in milliseconds; 0 if that is
+	// unknown. A worker that shuts down sooner does not take it. When left out, the `timeout_ms` of the request.
+	ExpectedMS *uint64 `json:"expected_ms,omitempty"`
 	// Number of identical tasks that start together or not at all, and stop together. It excludes `count` and items.
 	Gang *uint32 `json:"gang,omitempty"`
 	// The minimum memory of each GPU in bytes. Without a number of GPUs, the task gets 1.

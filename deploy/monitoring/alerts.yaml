@@ -188,6 +188,14 @@ groups:
         annotations:
           summary: "A worker cannot reach the leader, so another server relays its messages."
           description: "`grey doctor` has the details. Repair the route or the firewall between that worker and the leader."
+      - alert: GreyGpusAreNotListed
+        expr: >-
+          max by (namespace) (grey_health_condition{condition="gpus_not_listed"}) > 0
+        for: 5m
+        labels: { severity: warning, condition: gpus_not_listed }
+        annotations:
+          summary: "A worker offers no GPUs, because the tool that lists them fails."
+          description: "`grey doctor` has the details. Repair the driver, so that `nvidia-smi` or `amd-smi` works there, and restart the worker."
       - alert: GreyWorkerRefused
         expr: >-
           max by (namespace) (grey_health_condition{condition="worker_refused"}) > 0

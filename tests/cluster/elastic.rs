@@ -167,3 +167,97 @@ fn autoscaler_asks_the_slurm_cluster_of_its_pool_without_the_filters_of_the_shel
     }
     assert!(cluster.grey(&["doctor"]).text.contains("pool_failing"));
 }
+
+/// Starts an autoscaler whose machines are processes, with these further keys of its pool.
+fn autoscale(cluster: &TestCluster, keys: &str) {
+    let pool = format!(
+        "[pool]\nname = 'a'\ncpus = 1\nmemory = '1GiB'\nmax = 1\nworker = ['{}', 'worker']\nwork_dir = '{}'\n{keys}",
+        grey_testkit::grey_binary(),
+        cluster.path("").display()
+    );
+    std::fs::write(cluster.path("pools.toml"), pool).unwrap();
+    cluster.spawn("autoscaler", cluster.command(&["autoscale", "--config", "pools.toml"]));
+}
+
+#[test]
+fn pool_refuses_a_larger_task_confirms_a_hit_without_a_machine_and_drops_one_that_is_not_needed() {
+    let cluster = TestCluster::founded(1);
+    let boot = format!("test -e {}/stuck || sh", cluster.path("").display());
+    autoscale(&cluster, &format!("idle = '2s'\nstart = ['setsid', '--fork', 'sh', '-c', '{boot}']"));
+    let events = |words: &str| cluster.said("autoscaler").matches(words).count();
+    let cached = ["run", "--cache", "--", "sort", "/etc/passwd"];
+    let first = cluster.ok(&cached);
+    let refused = cluster.grey(&["run", "--detach", "--gpu", "2", "--", "true"]);
+    assert!(refused.status == 125 && refused.errors.contains("no pool fits it"), "{}", refused.errors);
+    wait_until("the machine is stopped", || events("is stopped") == 1);
+
+    std::fs::write(cluster.path("stuck"), "").unwrap();
+    assert_eq!((cluster.ok(&cached), events("is starting")), (first, 1));
+
+    let task = succeeds(&cluster, "run --detach -- true");
+    wait_until("a machine starts", || events("is starting") == 2);
+    assert!(
+        cluster.json(&["task", "status", &task])["reason"].to_string().contains("pool `a` is on its way")
+    );
+    succeeds(&cluster, &format!("task cancel {task}"));
+    wait_until("the machine is given up", || events("is stopped") == 2);
+    assert_eq!(cluster.rows(&["token", "list", "--join"]).len(), 0);
+}
+
+#[test]
+fn task_is_returned_when_its_machine_is_signalled_and_fails_when_it_has_used_up_a_whole_one() {
+    let cluster = TestCluster::founded(1);
+    let token = succeeds(&cluster, "cluster token --role worker --uses 2");
+    let script = format!(
+        "touch {}/$GREY_ATTEMPT; until test -e {0}/signal; do sleep 0.02; done",
+        cluster.path("").display()
+    );
+    submit(
+        &cluster,
+        json!({ "command": ["sh", "-c", format!("{script}; test $GREY_ATTEMPT = 2 || exit 143; sleep 600")] }),
+    );
+    start(&cluster, "w1", &token, &["--drain-on-term", "10m", "--ephemeral"]);
+    wait_until("the task runs", || cluster.path("1").exists());
+    grey_testkit::kill(cluster.process_id("w1"), "TERM");
+    std::fs::write(cluster.path("signal"), "").unwrap();
+    assert_eq!(cluster.status_of("w1"), Some(0));
+    assert_eq!(cluster.json(&["task", "status", "t1"])["state"], "pending");
+
+    start(&cluster, "w2", &token, &["--deadline", "12s", "--lifetime", "12s"]);
+    assert_ne!(cluster.grey(&["task", "wait", "t1"]).status, 0);
+    let result = &cluster.json(&["task", "status", "t1"])["result"];
+    assert!(
+        result["outcome"] == "timed_out" && result["message"].to_string().contains("`--resume`"),
+        "{result}"
+    );
+}
+
+#[test]
+fn worker_without_a_gpu_driver_follows_the_only_server_to_another_address() {
+    let cluster = TestCluster::founded(2);
+    let [first, second] =
+        [1, 2].map(|number| cluster.address(number).trim_start_matches("https://").to_owned());
+    std::fs::write(cluster.path("address"), first).unwrap();
+    let config = format!("[worker]\nserver_file = '{}'", cluster.path("address").display());
+    std::fs::write(cluster.path("w1.toml"), config).unwrap();
+    let install =
+        "mkdir bin; printf '#!/bin/sh\necho no driver; exit 9' > bin/nvidia-smi; chmod +x bin/nvidia-smi";
+    assert!(cluster.command_of("sh".as_ref(), &["-ec", install]).status().unwrap().success());
+    let mut worker = cluster.worker_command("w1", Some(&cluster.token("worker")));
+    worker.args(["--config", "w1.toml", "--device", "auto"]).env("PATH", cluster.path("bin"));
+    cluster.spawn("w1", worker);
+    wait_until("the doctor names the driver", || {
+        let said = cluster.grey(&["doctor"]).text;
+        said.contains("gpus_not_listed") && said.contains("no driver")
+    });
+
+    cluster.terminate("s1");
+    let mut server =
+        cluster.command(&["server", "--name", "s1", "--listen", &second, "--advertise", &second]);
+    server.env("GREY_DATA", cluster.path("s1"));
+    cluster.spawn("s1", server);
+    std::fs::write(cluster.path("address"), &second).unwrap();
+    let mut run = cluster.command(&["run", "--", "echo", "moved"]);
+    let ran = grey_testkit::Ran::of(run.env("GREY_ADDR", cluster.address(2)).output().unwrap());
+    assert_eq!((ran.status, ran.text.as_str()), (0, "moved\n"), "{}", ran.errors);
+}

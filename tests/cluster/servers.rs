@@ -172,10 +172,12 @@ fn server_with_diverged_state_exits_and_refuses_to_restart() {
 
 #[test]
 fn server_with_another_address_than_the_cluster_knows_logs_both() {
-    let cluster = TestCluster::founded(2);
+    let cluster = TestCluster::founded(3);
+    cluster.start_new_server(2, &cluster.token("server"));
+    wait_until("two vote", || cluster.voters() == 2);
     cluster.terminate("s1");
     let [known, other] =
-        [1, 2].map(|number| cluster.address(number).trim_start_matches("https://").to_owned());
+        [1, 3].map(|number| cluster.address(number).trim_start_matches("https://").to_owned());
     let mut command = cluster.command(&["server", "--name", "s1", "--listen", &other, "--advertise", &other]);
     command.env("GREY_DATA", cluster.path("s1"));
     cluster.spawn("s1", command);

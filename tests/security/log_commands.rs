@@ -61,7 +61,7 @@ pub const WAYS: &[(&str, &[Way])] = &[
         ],
     ),
     ("CordonNode", &[Endpoint("post /v1/nodes/{id}/cordon"), Endpoint("post /v1/nodes/{id}/uncordon")]),
-    ("SetNodeAddress", &[Nothing]),
+    ("SetNodeAddress", &[Server]),
     ("ForgetNode", &[Server]),
     ("CreateJoinToken", &[Endpoint("post /v1/join-tokens")]),
     ("RevokeJoinToken", &[Endpoint("delete /v1/join-tokens/{id}")]),

@@ -37,6 +37,7 @@ WITHOUT_OPTION = {
     "first_item",
     "gang",
     "image_layers",
+    "expected_ms",
     "input_times",
     "inputs_from",
     "item_inputs",

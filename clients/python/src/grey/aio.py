@@ -598,9 +598,9 @@ class AsyncClient:
         """Get the tasks that wait only for a worker, by kind."""
         return await self._run(self.client.get_demand)
 
-    async def report_pools(self, body: MachinePools) -> MachinesWanted:
-        """Report pools of machines, and get the number that each needs."""
-        return await self._run(self.client.report_pools, body)
+    async def report_pools(self, body: MachinePools, *, wait_ms: int | None = None) -> MachinesWanted:
+        """Report pools of machines, and get the machines that each needs."""
+        return await self._run(self.client.report_pools, body, wait_ms=wait_ms)
 
     async def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
         """Set how long tasks keep running on a disconnected worker, by default and at most."""

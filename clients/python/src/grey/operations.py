@@ -266,9 +266,9 @@ class Operations:
         """Get the tasks that wait only for a worker, by kind."""
         return cast("DemandList", self.request("GET", "/v1/cluster/demand"))
 
-    def report_pools(self, body: MachinePools) -> MachinesWanted:
-        """Report pools of machines, and get the number that each needs."""
-        return cast("MachinesWanted", self.request("POST", "/v1/cluster/demand", json=body))
+    def report_pools(self, body: MachinePools, *, wait_ms: int | None = None) -> MachinesWanted:
+        """Report pools of machines, and get the machines that each needs."""
+        return cast("MachinesWanted", self.request("POST", "/v1/cluster/demand", query={"wait_ms": wait_ms}, json=body))
 
     def set_disconnect(self, body: DisconnectSetting) -> DisconnectSetting:
         """Set how long tasks keep running on a disconnected worker, by default and at most."""

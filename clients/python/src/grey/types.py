@@ -1585,7 +1585,7 @@ class _MachinePool(TypedDict):
     available: int
     # Its name, which explanations of waiting tasks show.
     name: str
-    # The resources and labels of each worker that it starts.
+    # The resources and labels of the largest worker that it starts.
     shape: WorkerShape
     # The number of its machines that are starting.
     starting: int
@@ -1594,24 +1594,38 @@ class _MachinePool(TypedDict):
 class MachinePool(_MachinePool, total=False):
     """A pool of machines that an autoscaler can start."""
 
+    # Whether it starts machines only for tasks with devices.
+    devices_only: bool
     # Why its machines fail, if they do. The cluster's health shows the first 1,000 characters.
     failure: str | None
+    # Its machines that are idle or starting. Waiting tasks fill them before new ones.
+    machines: list[PoolMachine]
     # The owner of its workers.
     owner: str | None
 
 
-class MachinePools(TypedDict):
-    """The pools of an autoscaler. Earlier ones get the waiting tasks first."""
-
+class _MachinePools(TypedDict):
     # At most 64 pools, with at most 10,000 available machines together.
     pools: list[MachinePool]
 
 
-class MachinesWanted(TypedDict):
-    """The machines that the waiting tasks would fill."""
+class MachinePools(_MachinePools, total=False):
+    """The pools of an autoscaler. Earlier ones get the waiting tasks first."""
 
+    # Whether the pools may have been corrected, so that their earlier workers say nothing about the next ones.
+    changed: bool
+
+
+class _MachinesWanted(TypedDict):
     # Their number for each pool of the request, in its order.
     machines: list[int]
+
+
+class MachinesWanted(_MachinesWanted, total=False):
+    """The machines that the waiting tasks would fill."""
+
+    # The details for each pool of the request, in its order.
+    plans: list[PoolPlan]
 
 
 class MappedUser(TypedDict):
@@ -1905,6 +1919,31 @@ class PlannedRetention(TypedDict):
     due_ms: int
     # The times that change.
     times: RetentionTimes
+
+
+class _PoolMachine(TypedDict):
+    # The resources and labels of its worker.
+    shape: WorkerShape
+
+
+class PoolMachine(_PoolMachine, total=False):
+    """A machine of a pool that is idle or starting."""
+
+    # Whether it is needed only while a task with devices waits.
+    devices_only: bool
+    # The progress of its start, such as the state of its job in Slurm. Waiting tasks show the first 1,000 characters.
+    progress: str | None
+    # Whether its worker has yet to join.
+    starting: bool
+
+
+class PoolPlan(TypedDict):
+    """The machines of a pool that the waiting tasks need."""
+
+    # For each of the pool's `machines`, whether a waiting task would use it.
+    needed: list[bool]
+    # For each further machine, the resources that its tasks would use.
+    new: list[WorkerShape]
 
 
 class _Preemption(TypedDict):
@@ -2929,6 +2968,9 @@ class TaskRequest(TypedDict, total=False):
     # every isolation level.
     environment_layers: list[BlobRequest]
     executor: ExecutorName | None
+    # The time that it is expected to need until an attempt of its job has finished, in milliseconds; 0 if that is
+    # unknown. A worker that shuts down sooner does not take it. When left out, the `timeout_ms` of the request.
+    expected_ms: int | None
     # `GREY_ITEM` of the first of `count` tasks. It increases by 1 with each further task.
     first_item: int | None
     # Number of identical tasks that start together or not at all, and stop together. It excludes `count` and items.

@@ -62,7 +62,11 @@ impl TaskChanges {
             return Ok(());
         }
         let new = &self.new;
-        spec.timeout_ms = new.timeout_ms.unwrap_or(spec.timeout_ms);
+        if let Some(timeout_ms) = new.timeout_ms {
+            spec.timeout_ms = timeout_ms;
+            // The user has chosen this timeout, so it is the estimate.
+            spec.options.expected_ms = None;
+        }
         spec.priority = new.priority.unwrap_or(spec.priority);
         spec.output_limit_bytes = new.output_limit_bytes.unwrap_or(spec.output_limit_bytes);
         if let Some(retries) = new.retries {

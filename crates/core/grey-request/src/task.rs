@@ -312,6 +312,7 @@ pub(crate) fn spec(mut request: TaskRequest, settings: &TenantSettings<'_>) -> R
     let options = TaskOptions {
         stop_grace_ms: request.stop_grace_ms,
         disconnect_ms: request.disconnect_ms,
+        expected_ms: request.expected_ms,
         directories: Some(directories).filter(|directories| !directories.is_empty()),
         optional_outputs: Some(request.optional_outputs).filter(|patterns| !patterns.is_empty()),
         large_outputs: has_outputs.then_some(()),

@@ -161,6 +161,9 @@ conditions! {
     WorkerRelayed = "worker_relayed", "workers", Warning, Nodes, Some(("GreyWorkerIsRelayed", 600)),
         "A worker cannot reach the leader, so another server relays its messages.",
         "Repair the route or the firewall between that worker and the leader.";
+    GpusNotListed = "gpus_not_listed", "workers", Warning, Nodes, Some(("GreyGpusAreNotListed", 300)),
+        "A worker offers no GPUs, because the tool that lists them fails.",
+        "Repair the driver, so that `nvidia-smi` or `amd-smi` works there, and restart the worker.";
     WorkerRefused = "worker_refused", "workers", Warning, Cluster, Some(("GreyWorkerRefused", 600)),
         "The trust policy refuses a worker, so it gets no tasks.",
         "Read the reason in `grey node show NAME`, then repair the machine or change the policy.";

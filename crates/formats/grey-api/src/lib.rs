@@ -74,8 +74,8 @@ pub use types::cluster::sampling::{
     OutvotedTask, ReputationList, SamplingRequest, SamplingStatus, WorkerReputation,
 };
 pub use types::cluster::scaling::{
-    DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, WorkerShape, WorkerTokenRequest,
-    WorkerTokenStatus, WorkersRemoved,
+    DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, PoolMachine, PoolPlan, WorkerShape,
+    WorkerTokenRequest, WorkerTokenStatus, WorkersRemoved,
 };
 pub use types::cluster::servers::{CopyStatus, ReplicationStatus, ServerStatus, losses_in_words};
 pub use types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};

@@ -9,13 +9,18 @@ use grey_client::files::reading::read_text;
 use grey_client::units;
 use grey_document::{Section, Settings};
 
+use crate::size::Size;
+use crate::slurm;
+
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_NAME_BYTES: usize = 32;
 const MINUTE_MS: u64 = 60_000;
 /// The time between the deadline of a worker and the end of its machine, in which it returns its tasks.
 const RETURN_MS: u64 = MINUTE_MS;
+/// The time in which the worker of a new machine gets its first task.
+const JOIN_MS: u64 = 15_000;
 /// The label that names the pool of a worker.
-const POOL_LABEL: &str = "pool";
+pub const POOL_LABEL: &str = "pool";
 
 #[derive(Debug)]
 pub struct Config {
@@ -30,9 +35,16 @@ pub struct Config {
 #[derive(Debug)]
 pub struct Pool {
     pub name: String,
-    pub cpus: u32,
-    pub memory_bytes: u64,
-    pub devices: BTreeMap<String, u32>,
+    /// Its largest machine.
+    pub size: Size,
+    /// Whether each machine has that size, however little its tasks need.
+    pub is_whole: bool,
+    /// Whether only tasks with devices are a reason to start a machine.
+    pub is_for_devices: bool,
+    /// Slurm's name for the type of its GPUs.
+    pub gpu_type: Option<String>,
+    /// The directory of a machine below which its worker keeps its files.
+    pub work_dir: Option<String>,
     labels: BTreeMap<String, String>,
     tenants: Vec<String>,
     pub owner: Option<String>,
@@ -72,9 +84,18 @@ impl Pool {
         let (worker, slurm) = (table.words("worker"), table.words("slurm"));
         let pool = Pool {
             name: table.required("name", "\"small\"", |name| Ok(name.to_owned())).unwrap_or_default(),
-            cpus: table.decimal("cpus", count).unwrap_or(0),
-            memory_bytes: table.decimal("memory", units::size_bytes).unwrap_or(0),
-            devices: devices.collect(),
+            size: Size {
+                cpus: table.decimal("cpus", count).unwrap_or(0),
+                memory_bytes: table.decimal("memory", units::size_bytes).unwrap_or(0),
+                devices: devices.collect(),
+            },
+            // Only Slurm lends a part of a machine.
+            is_whole: table.flag("whole").unwrap_or(false)
+                || !table.has("slurm")
+                || slurm::fixes_size(&slurm),
+            is_for_devices: table.flag("devices_only").unwrap_or(false),
+            gpu_type: table.parsed("gpu_type", |name| Ok(name.to_owned())),
+            work_dir: table.parsed("work_dir", |path| Ok(path.to_owned())),
             labels: table.spellings("labels"),
             tenants: table.words("tenants"),
             owner: table.parsed("owner", |name| Ok(name.to_owned())),
@@ -103,16 +124,22 @@ impl Pool {
         self.start_timeout_ms.unwrap_or(if self.slurm.is_some() { 7 * 24 * 60 } else { 10 } * MINUTE_MS)
     }
 
-    pub fn shape(&self) -> WorkerShape {
+    /// The time from the start of a machine to the deadline of its worker.
+    pub fn lifetime_ms(&self) -> Option<u64> {
+        self.time_ms.map(|time_ms| time_ms.saturating_sub(RETURN_MS))
+    }
+
+    /// The worker of a new machine of this size.
+    pub fn shape(&self, size: &Size) -> WorkerShape {
         let mut labels = self.labels.clone();
         labels.entry(POOL_LABEL.to_owned()).or_insert_with(|| self.name.clone());
         WorkerShape {
-            cpu_millicores: u64::from(self.cpus) * 1_000,
-            memory_bytes: self.memory_bytes,
-            devices: self.devices.clone(),
+            cpu_millicores: u64::from(size.cpus) * 1_000,
+            memory_bytes: size.memory_bytes,
+            devices: size.devices.clone(),
             labels,
             tenants: self.tenants.clone(),
-            time_left_ms: self.time_ms.map(|time_ms| time_ms.saturating_sub(RETURN_MS)),
+            time_left_ms: self.lifetime_ms().map(|lifetime_ms| lifetime_ms.saturating_sub(JOIN_MS)),
         }
     }
 
@@ -126,7 +153,7 @@ impl Pool {
                 is_name && self.name.len() <= MAX_NAME_BYTES,
                 "`name` must be a letter and up to 31 more of a-z, 0-9 and `-`",
             ),
-            (self.cpus > 0 && self.memory_bytes > 0, "`cpus` and `memory` must be above 0"),
+            (self.size.cpus > 0 && self.size.memory_bytes > 0, "`cpus` and `memory` must be above 0"),
             (self.min <= self.max, "`min` must not exceed `max`"),
             ((1..=256).contains(&self.max_starting), "`max_starting` must be from 1 to 256"),
             (
@@ -134,6 +161,12 @@ impl Pool {
                 "`idle`, `start_timeout` and `lost_timeout` must be at least 1s",
             ),
             (self.time_ms.is_none_or(|time_ms| time_ms >= 2 * RETURN_MS), "`time` must be at least 2m"),
+            (!self.is_for_devices || !self.size.devices.is_empty(), "`devices_only` needs `devices`"),
+            (
+                self.work_dir.as_ref().is_none_or(|path| path.starts_with('/')),
+                "`work_dir` must be an absolute path on the machines",
+            ),
+            (self.gpu_type.is_none() || self.slurm.is_some(), "`gpu_type` needs `slurm`"),
             (!self.worker.is_empty(), "`worker` must be a command, such as [\"grey\", \"worker\"]"),
             (
                 self.slurm.is_some() || !self.start.is_empty(),
@@ -163,7 +196,14 @@ impl Config {
             Some(directory) if !config.state.as_os_str().is_empty() => directory.join(&config.state),
             _ => path.with_extension("state"),
         };
+        // The machines write their logs there.
+        config.state = std::path::absolute(&config.state)
+            .map_err(|error| Error::io("find", config.state.display(), &error))?;
         Ok(config)
+    }
+
+    pub fn pool(&self, name: &str) -> Option<&Pool> {
+        self.pools.iter().find(|pool| pool.name == name)
     }
 
     pub(super) fn parse(text: &str) -> Result<Config, String> {
@@ -209,7 +249,7 @@ mod tests {
     fn file_is_as_lenient_as_a_task_file() {
         let text = "[pool]\nname = 'a'\ncpus = '4'\nmemory = '8GiB'\nmax = 2\nlabels = { gen = 3.10 }\nstart = ['up', 1]";
         let pool = Config::parse(text).unwrap().pools.remove(0);
-        assert_eq!((pool.cpus, pool.labels["gen"].as_str(), pool.start[1].as_str()), (4, "3.10", "1"));
+        assert_eq!((pool.size.cpus, pool.labels["gen"].as_str(), pool.start[1].as_str()), (4, "3.10", "1"));
     }
 
     #[test]

@@ -12,12 +12,16 @@ use grey_client::files::atomic_file::write_whole;
 use grey_client::system::create_private_directory;
 use serde::{Deserialize, Serialize};
 
-use super::config::Pool;
+use crate::config::Pool;
+use crate::script::Traces;
+use crate::size::Size;
+use crate::slurm::Allocation;
 
+const FILE: &str = "machines.json";
 /// The time for which a worker without tasks may be lost before its machine is given up.
 const LOST_TIMEOUT: Duration = Duration::from_secs(60);
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Machine {
     pub name: String,
     pub pool: String,
@@ -25,6 +29,21 @@ pub struct Machine {
     pub token: String,
     /// Whether it counts for the pool's `min`, and so has no idle time.
     pub stays: bool,
+    /// The part of a node that was requested, unless it is all that the pool has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part: Option<Size>,
+    /// The last word of Slurm on it.
+    #[serde(skip)]
+    pub progress: Option<String>,
+    /// Since when it has been starting although no task needs it.
+    #[serde(skip)]
+    pub unneeded_since: Option<Instant>,
+    /// Since when its worker has been idle although tasks wait that it should be able to run.
+    #[serde(skip)]
+    pub passed_over_since: Option<Instant>,
+    /// Whether that has lasted too long to be an accident.
+    #[serde(skip)]
+    pub is_useless: bool,
     #[serde(skip)]
     pub lost_since: Option<Instant>,
     /// Whether its worker was seen in the cluster.
@@ -36,16 +55,6 @@ pub struct Machine {
     /// The time of the next try, after its stop has failed.
     #[serde(skip)]
     pub stop_again_at: Option<Instant>,
-}
-
-/// The state of a machine in Slurm.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Allocation {
-    Exists,
-    /// Its node has confirmed that its processes are gone.
-    Ended,
-    /// Slurm has lost its node, or has forgotten it. Its processes may still run.
-    Abandoned,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,17 +79,8 @@ pub fn is_lost_with_tasks(node: &NodeStatus) -> bool {
 }
 
 impl Machine {
-    pub fn new(name: String, pool: String, token: String, stays: bool) -> Machine {
-        Machine {
-            name,
-            pool,
-            token,
-            stays,
-            lost_since: None,
-            has_joined: false,
-            is_missed: false,
-            stop_again_at: None,
-        }
+    pub fn size<'a>(&'a self, pool: &'a Pool) -> &'a Size {
+        self.part.as_ref().unwrap_or(&pool.size)
     }
 
     /// `allocation` is absent unless Slurm was just asked.
@@ -92,11 +92,14 @@ impl Machine {
         allocation: Option<Allocation>,
         now: Instant,
     ) -> Phase {
-        let has_ended = allocation.is_some_and(|allocation| allocation != Allocation::Exists);
+        let has_ended = matches!(allocation, Some(Allocation::Ended | Allocation::Abandoned));
         let Some(node) = node else {
             return match token {
                 None => Phase::Gone,
                 Some(_) if has_ended => Phase::Failed("its allocation has ended before its worker joined"),
+                Some(_) if allocation == Some(Allocation::Stuck) => {
+                    Phase::Failed("Slurm will never start it")
+                }
                 Some(token) if token.expired => {
                     Phase::Failed("its worker has not joined within `start_timeout`")
                 }
@@ -136,7 +139,7 @@ pub struct Machines {
 impl Machines {
     pub fn open(directory: &Path) -> Result<Machines, Error> {
         let failed = |error: std::io::Error| Error::io("use", directory.display(), &error);
-        create_private_directory(directory).map_err(failed)?;
+        create_private_directory(&Traces::directory(directory)).map_err(failed)?;
         let lock = File::create(directory.join("lock")).map_err(failed)?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => {
@@ -144,14 +147,22 @@ impl Machines {
             }
             TryLockError::Error(error) => failed(error),
         })?;
-        let file = directory.join("machines.json");
-        let all = match std::fs::read(&file) {
+        Ok(Machines { all: Machines::read(directory)?, file: directory.join(FILE), _lock: lock })
+    }
+
+    /// The machines of an autoscaler that may be running.
+    pub fn read(directory: &Path) -> Result<Vec<Machine>, Error> {
+        let file = directory.join(FILE);
+        match std::fs::read(&file) {
             Ok(bytes) => serde_json::from_slice(&bytes)
-                .map_err(|error| Error::failed(format!("{} is damaged: {error}", file.display())))?,
-            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(failed(error)),
-        };
-        Ok(Machines { all, file, _lock: lock })
+                .map_err(|error| Error::failed(format!("{} is damaged: {error}", file.display()))),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(Error::io("read", file.display(), &error)),
+        }
+    }
+
+    pub fn named(&mut self, name: &str) -> Option<&mut Machine> {
+        self.all.iter_mut().find(|machine| machine.name == name)
     }
 
     pub fn save(&self) -> Result<(), Error> {
@@ -186,7 +197,7 @@ mod tests {
             (slurm, "admitted", Some(Allocation::Ended), 0, true),
         ] {
             let (pool, node, now) = (Pool::with(keys), node("lost", standing, 1), Instant::now());
-            let mut machine = Machine::new(String::new(), String::new(), String::new(), false);
+            let mut machine = Machine::default();
             assert_eq!(machine.phase(&pool, None, Some(&node), None, now), Phase::Taken);
             let later =
                 machine.phase(&pool, None, Some(&node), allocation, now + Duration::from_secs(lost_s));
@@ -204,7 +215,7 @@ mod tests {
             (node("lost", "blocked", 0), Phase::Taken),
             (node("lost", "admitted", 0), Phase::Lost(String::new())),
         ] {
-            let mut machine = Machine::new(String::new(), String::new(), String::new(), false);
+            let mut machine = Machine::default();
             assert!(matches!(machine.phase(&pool, None, Some(&node), None, now), Phase::Idle | Phase::Taken));
             assert_eq!(machine.phase(&pool, None, Some(&node), None, now + LOST_TIMEOUT), later, "{node:?}");
             assert_eq!(machine.phase(&pool, None, None, None, now), Phase::Gone);

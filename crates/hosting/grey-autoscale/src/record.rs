@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use grey_api::WorkerShape;
-
-use super::config::Pool;
+use crate::config::Pool;
+use crate::size::Size;
 
 /// The pauses after machines have not started, in seconds. The last one repeats.
 const START_PAUSES_S: [u64; 7] = [10, 20, 40, 80, 160, 320, 600];
@@ -42,29 +41,33 @@ impl Backoff {
     }
 }
 
-/// The amounts in which an offer falls short of a promise, such as "0 of 1 gpu".
-pub fn lack(promise: &WorkerShape, offer: &WorkerShape) -> Option<String> {
-    let mut lacks = Vec::new();
-    if offer.cpu_millicores < promise.cpu_millicores {
-        lacks.push(format!("{} of {} CPUs", offer.cpu_millicores / 1_000, promise.cpu_millicores / 1_000));
-    }
-    // The kernel keeps a part of a machine's nominal memory.
-    if offer.memory_bytes < promise.memory_bytes / 10 * 9 {
-        lacks.push(format!("{} of {} MiB of memory", offer.memory_bytes >> 20, promise.memory_bytes >> 20));
-    }
-    for (kind, promised) in &promise.devices {
-        let count = offer.devices.get(kind).copied().unwrap_or(0);
-        lacks.extend((count < *promised).then(|| format!("{count} of {promised} {kind}")));
-    }
-    (!lacks.is_empty()).then(|| lacks.join(", "))
-}
-
 #[derive(Default)]
 pub struct Record {
     starts: Backoff,
+    /// Of machines whose workers have left without the tasks for which they were started.
+    wasted: Backoff,
     lacks: Backoff,
-    /// The offer of the worker that has joined last.
-    offer: Option<WorkerShape>,
+    /// The largest machine, if one had less than it was to have.
+    limit: Option<Size>,
+}
+
+/// The size of a pool, lowered in those amounts in which an offer has fallen short of a request.
+fn limit_after(pool: &Size, requested: &Size, offer: &Size) -> Size {
+    let mut limit = pool.clone();
+    if offer.cpus < requested.cpus {
+        limit.cpus = offer.cpus;
+    }
+    if offer.memory_bytes < requested.memory_bytes {
+        limit.memory_bytes = offer.memory_bytes;
+    }
+    for (kind, count) in &requested.devices {
+        let offered = offer.devices.get(kind).copied().unwrap_or(0);
+        if offered < *count {
+            limit.devices.insert(kind.clone(), offered);
+        }
+    }
+    limit.devices.retain(|_, count| *count > 0);
+    limit
 }
 
 impl Record {
@@ -73,52 +76,69 @@ impl Record {
         self.starts.fail(&START_PAUSES_S, reason, now)
     }
 
+    /// Notes that a worker has left although tasks waited for it, and returns the pause.
+    pub fn was_wasted(&mut self, reason: String, now: Instant) -> Duration {
+        self.wasted.fail(&START_PAUSES_S, reason, now)
+    }
+
+    pub fn runs_tasks(&mut self) {
+        self.wasted = Backoff::default();
+    }
+
     /// Notes the offer of a new worker. If it lacks something, returns that, and the pause for the tasks that need it.
     pub fn has_joined(
         &mut self,
         pool: &Pool,
-        offer: &WorkerShape,
+        requested: &Size,
+        offer: &Size,
         now: Instant,
     ) -> Option<(String, Duration)> {
-        (self.starts, self.offer) = (Backoff::default(), Some(offer.clone()));
-        let Some(lack) = lack(&pool.shape(), offer) else {
+        self.starts = Backoff::default();
+        let limit = limit_after(&pool.size, requested, offer);
+        if let Some(lack) = requested.lack(offer) {
+            self.limit = Some(limit);
+            let pause = self.lacks.fail(&LACK_PAUSES_S, format!("its last machine has only {lack}"), now);
+            return Some((lack, pause));
+        }
+        // A small machine says nothing about the larger one that has failed.
+        if *requested == pool.size || self.limit.as_ref().is_some_and(|limit| requested.lack(limit).is_some())
+        {
             self.lacks = Backoff::default();
-            return None;
-        };
-        let pause = self.lacks.fail(&LACK_PAUSES_S, format!("its last machine has only {lack}"), now);
-        Some((lack, pause))
+            self.limit = (*requested == pool.size).then_some(limit);
+        }
+        None
     }
 
-    /// The worker that the next machine is expected to have. So no machine starts for a task that it could not run.
-    pub fn expected(&self, pool: &Pool, now: Instant) -> WorkerShape {
-        let mut shape = pool.shape();
-        if let Some(offer) = self.offer.as_ref().filter(|_| !self.lacks.is_on_trial(now)) {
-            shape.cpu_millicores = shape.cpu_millicores.min(offer.cpu_millicores);
-            shape.memory_bytes = shape.memory_bytes.min(offer.memory_bytes);
-            shape.devices.retain(|kind, count| {
-                *count = offer.devices.get(kind).copied().unwrap_or(0).min(*count);
-                *count > 0
-            });
+    /// The largest machine that the pool is expected to get. So none starts for a task that it could not run.
+    pub fn expected(&self, pool: &Pool, now: Instant) -> Size {
+        match &self.limit {
+            Some(limit) if !self.lacks.is_on_trial(now) => limit.clone(),
+            _ => pool.size.clone(),
         }
-        shape
     }
 
     /// The most machines that may be starting. After a pause, a single one tries.
     pub fn most_starting(&self, pool: &Pool, now: Instant) -> u32 {
-        if self.starts.is_paused(now) {
+        if self.starts.is_paused(now) || self.wasted.is_paused(now) {
             0
-        } else if self.starts.is_on_trial(now) || self.lacks.is_on_trial(now) {
+        } else if [&self.starts, &self.wasted, &self.lacks].iter().any(|backoff| backoff.is_on_trial(now)) {
             1
         } else {
             pool.max_starting
         }
     }
 
+    /// The end of the first pause that is still going on.
+    pub fn pause_end(&self, now: Instant) -> Option<Instant> {
+        let ends = [&self.starts, &self.wasted, &self.lacks].into_iter().filter_map(|backoff| backoff.until);
+        ends.filter(|until| now < *until).min()
+    }
+
     /// The failure that the operator is told of.
     pub fn failure(&self, starting: u32, now: Instant) -> Option<String> {
         let lasts = |until: Instant| starting > 0 || now < until + REPORT_TIME;
-        let failed = [&self.starts, &self.lacks].into_iter().find(|backoff| backoff.until.is_some_and(lasts));
-        failed.map(|backoff| backoff.reason.clone())
+        let mut all = [&self.starts, &self.wasted, &self.lacks].into_iter();
+        all.find(|backoff| backoff.until.is_some_and(lasts)).map(|backoff| backoff.reason.clone())
     }
 }
 
@@ -148,18 +168,36 @@ mod tests {
     fn pool_offers_only_what_its_machines_have_until_a_single_one_tries_again() {
         let pool = Pool::with("start = ['x']\ndevices = { gpu = 1 }");
         let (mut record, mut now) = (Record::default(), Instant::now());
-        let short = WorkerShape { cpu_millicores: 2_000, devices: [].into(), ..pool.shape() };
+        let short = Size { cpus: 2, devices: [].into(), ..pool.size.clone() };
         for pause in LACK_PAUSES_S.map(Duration::from_secs) {
             assert_eq!(
-                record.has_joined(&pool, &short, now),
+                record.has_joined(&pool, &pool.size, &short, now),
                 Some(("2 of 4 CPUs, 0 of 1 gpu".to_owned(), pause))
             );
             assert_eq!((record.expected(&pool, now), record.most_starting(&pool, now)), (short.clone(), 16));
             now += pause;
-            assert_eq!((record.expected(&pool, now), record.most_starting(&pool, now)), (pool.shape(), 1));
+            assert_eq!(
+                (record.expected(&pool, now), record.most_starting(&pool, now)),
+                (pool.size.clone(), 1)
+            );
         }
-        let nearly = WorkerShape { memory_bytes: 7_800 << 20, ..pool.shape() };
-        assert_eq!(record.has_joined(&pool, &nearly, now), None);
+        let nearly = Size { memory_bytes: 7_800 << 20, ..pool.size.clone() };
+        assert_eq!(record.has_joined(&pool, &pool.size, &nearly, now), None);
         assert_eq!((record.expected(&pool, now), record.failure(1, now)), (nearly, None));
+    }
+
+    #[test]
+    fn part_of_a_node_neither_shrinks_its_pool_nor_clears_a_lack_of_gpus() {
+        let pool = Pool::with("slurm = []\ntime = '1h'\ndevices = { gpu = 2 }");
+        let (mut record, now) = (Record::default(), Instant::now());
+        let small = Size { cpus: 1, memory_bytes: 1 << 30, ..Size::default() };
+        let with_gpu = small.clone().with_gpus(1);
+        record.has_joined(&pool, &small, &small, now);
+        assert_eq!(record.expected(&pool, now), pool.size);
+        assert_eq!(record.has_joined(&pool, &with_gpu, &small, now).unwrap().0, "0 of 1 gpu");
+        record.has_joined(&pool, &small, &small, now);
+        assert_eq!(record.expected(&pool, now), pool.size.clone().with_gpus(0));
+        record.has_joined(&pool, &with_gpu, &with_gpu, now);
+        assert_eq!(record.expected(&pool, now), pool.size);
     }
 }

@@ -170,7 +170,7 @@ pub(crate) async fn wait_for_end(
     idle_exit: Option<Duration>,
 ) -> Result<(), NodeError> {
     let (mut terminated, mut interrupted) = signals::take_over()?;
-    let mut look = tokio::time::interval(CHECK_INTERVAL);
+    let mut interval = Duration::ZERO;
     let mut gone = core::pin::pin!(until_directory_is_gone(&node.data_dir));
     loop {
         tokio::select! {
@@ -179,7 +179,7 @@ pub(crate) async fn wait_for_end(
             () = ended.notified() => return Ok(()),
             _ = terminated.recv() => return Ok(()),
             _ = interrupted.recv() => return Ok(()),
-            _ = look.tick() => {
+            () = grey_node::rest::pause(core::mem::replace(&mut interval, CHECK_INTERVAL)) => {
                 node.stored.disk.look();
                 if idle_exit.is_some_and(|longest| node.monitoring.activity.idle() >= longest) {
                     // Live jobs, schedules and webhooks keep a node running, even without requests.

@@ -43,6 +43,11 @@ pub enum NodeError {
         /// The refused address.
         address: String,
     },
+    /// A worker that leaves when it is idle has waited that long for a server.
+    #[error(
+        "no server at {servers} has admitted this worker within its idle time; check that it reaches them"
+    )]
+    JoinTimeout { servers: String },
     /// The tool of a vendor does not list its GPUs.
     #[error(
         "`{tool}` does not list the GPUs: {reason}; repair it, or name their number with `--device gpu=N`"

@@ -68,7 +68,7 @@ fn check_foreign_files(data_dir: &Path) -> Result<(), NodeError> {
 /// Returns when a data directory was removed or moved. Writes to its open files would succeed, and be lost.
 pub async fn until_directory_is_gone(data_dir: &Path) -> NodeError {
     while data_dir.join(FORMAT_FILE).try_exists().unwrap_or(true) {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        crate::rest::pause(Duration::from_secs(1)).await;
     }
     NodeError::DirectoryGone { directory: data_dir.display().to_string() }
 }

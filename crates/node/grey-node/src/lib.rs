@@ -19,6 +19,7 @@ pub mod metrics;
 pub mod node_client;
 pub mod outbound;
 pub mod random;
+pub mod rest;
 pub mod spawn;
 pub mod traces;
 pub mod troubles;

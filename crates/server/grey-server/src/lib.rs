@@ -22,6 +22,7 @@ pub mod metrics;
 pub mod node;
 pub mod node_rpc;
 pub mod oidc;
+pub mod pools;
 pub mod problems;
 pub mod proofs;
 pub mod provenance;

@@ -26,7 +26,7 @@ mod xargs;
 
 pub use blob_cache::BlobCache;
 pub use connection::leader_link::{Here, follow_renewal_calls, link_to_leader};
-pub use connection::server_list::find_servers;
+pub use connection::server_list::{find_servers, follow_server_file, listed_server};
 pub use inputs::api_access::{ApiAccess, ApiRoute};
 pub use labels::OwnAddress;
 pub use local_executor::SharedExecutor;
@@ -37,4 +37,5 @@ pub use start::{
     DOWNLOAD_CACHE_PART, Executors, WorkerKind, WorkerOptions, process_options, separation_options,
     start_worker,
 };
+pub use thread::Lifetime;
 pub use trouble_reports::report_troubles;

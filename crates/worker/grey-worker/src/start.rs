@@ -37,7 +37,7 @@ use super::inputs::mounts::Mounts;
 use super::inputs::trees::Trees;
 use super::labels::{OwnAddress, follow_labels};
 use super::local_server::LocalServer;
-use super::thread::{Leader, Worker, WorkerWiring};
+use super::thread::{Leader, Lifetime, Worker, WorkerWiring};
 
 /// Attempts that the worker gives to its executors at once; their resources bound them further.
 const MAX_ATTEMPTS: u32 = 1_024;
@@ -135,6 +135,7 @@ pub enum WorkerKind {
         is_successor: bool,
         address: OwnAddress,
         deadline: Option<Instant>,
+        lifetime: Option<Lifetime>,
         on_registration: Box<dyn FnOnce() + Send>,
         /// See [`WorkerWiring::is_appraised`].
         is_appraised: Option<Arc<AtomicBool>>,
@@ -191,6 +192,7 @@ pub fn start_worker(
         noop,
         inputs,
         disk_pause: None,
+        lifetime: None,
         on_registration: None,
         is_appraised: None,
         traces: options.traces,
@@ -206,7 +208,15 @@ pub fn start_worker(
             );
             (Agent::new(agent_options, options.key, outbox, &[])?, wiring(Leader::Here(server), inputs))
         }
-        WorkerKind::Remote { leader, is_successor, address: _, deadline, on_registration, is_appraised } => {
+        WorkerKind::Remote {
+            leader,
+            is_successor,
+            address: _,
+            deadline,
+            lifetime,
+            on_registration,
+            is_appraised,
+        } => {
             let adoptable = process.adoptable();
             if !adoptable.is_empty() {
                 tracing::info!(
@@ -224,6 +234,7 @@ pub fn start_worker(
                 disk_pause: Some(DiskPause::new(data_dir.to_path_buf())),
                 on_registration: Some(on_registration),
                 is_appraised,
+                lifetime,
                 ..wiring(Leader::Elsewhere(leader), inputs)
             };
             (agent, wiring)

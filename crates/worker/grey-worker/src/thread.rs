@@ -1,5 +1,7 @@
 //! The worker's thread. It owns the agent and its outbox, and executes the agent's outputs.
 
+mod idleness;
+mod machine_end;
 mod storing;
 
 use std::collections::BTreeMap;
@@ -10,8 +12,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use grey_agent::{
-    Agent, Execution, Executor, ExecutorEvent, Output, SecretValues, Start, StopReason, Surroundings,
-    stopped_before_start, unstarted,
+    Agent, Executed, Execution, Executor, ExecutorEvent, Output, SecretValues, Start, StopReason,
+    Surroundings, stopped_before_start, unstarted,
 };
 use grey_core::{
     AttemptId, AttemptResult, ExecutorKind, FromWorker, GPU, InputDirectory, InputFile, Items, Note,
@@ -30,6 +32,9 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::{Notify, oneshot, watch};
 
+use self::idleness::Idleness;
+pub use self::machine_end::Lifetime;
+use self::machine_end::Termination;
 use self::storing::{Resumable, Storing};
 use super::devices::cdi;
 use super::devices::gpus::Gpus;
@@ -67,6 +72,7 @@ pub(crate) struct WorkerWiring {
     pub(crate) inputs: Inputs,
     /// `None` in a local cluster, where no other worker could take the tasks.
     pub(crate) disk_pause: Option<DiskPause>,
+    pub(crate) lifetime: Option<Lifetime>,
     /// Called when the leader accepts this worker for the first time.
     pub(crate) on_registration: Option<Box<dyn FnOnce() + Send>>,
     /// The worker takes no tasks until this is set. `None` if it does not wait for an appraisal, or not any more.
@@ -132,8 +138,10 @@ pub(crate) struct Worker {
     announced: Instant,
     connected: bool,
     drain: Option<Drain>,
-    /// Since when the worker has held no task.
-    idle_since: Instant,
+    termination: Termination,
+    idleness: Idleness,
+    /// Whether the idle time is over. The worker then waits for no server.
+    has_idled: bool,
     when_idle: Option<(Duration, oneshot::Sender<()>)>,
     when_deregistered: Option<oneshot::Sender<()>>,
 }
@@ -159,7 +167,9 @@ impl Worker {
             announced: now,
             connected,
             drain: None,
-            idle_since: now,
+            termination: Termination::default(),
+            idleness: Idleness::new(now),
+            has_idled: false,
             when_idle: None,
             when_deregistered: None,
         })
@@ -177,6 +187,9 @@ impl Worker {
             self.agent.pause(None, |_| false);
         }
         loop {
+            for executed in self.termination.decided(Instant::now()) {
+                self.finished(executed);
+            }
             self.check_transfers();
             self.end_drain();
             self.answer_waiters();
@@ -209,12 +222,11 @@ impl Worker {
     }
 
     fn answer_waiters(&mut self) {
-        // The idle time goes on without a leader, so that a rented machine does not wait for ever.
-        if self.when_idle.is_some() && (self.agent.held() > 0 || self.agent.unreported() > 0) {
-            self.idle_since = Instant::now();
+        if let Some((time, _)) = &self.when_idle {
+            let has_tasks = self.agent.held() > 0 || self.agent.unreported() > 0;
+            self.has_idled = self.idleness.measure(self.connected, has_tasks, Instant::now()) >= *time;
         }
-        let idle =
-            self.when_idle.take_if(|(time, _)| self.idle_since.elapsed() >= *time).map(|(_, waiter)| waiter);
+        let idle = self.when_idle.take_if(|_| self.has_idled).map(|(_, waiter)| waiter);
         let deregistered = self.when_deregistered.take_if(|_| self.agent.is_registered());
         // A waiter is gone if the worker ends for another reason.
         idle.into_iter().chain(deregistered).for_each(|waiter| waiter.send(()).unwrap_or_default());
@@ -268,7 +280,7 @@ impl Worker {
         }
         let is_done =
             if drain.keeps_running { self.agent.holds_only_running() } else { self.agent.is_drained() };
-        if is_done || drain.end_at <= now {
+        if is_done || drain.end_at <= now || (self.has_idled && !self.connected) {
             if !drain.keeps_running {
                 self.log_unstored();
             }
@@ -311,9 +323,12 @@ impl Worker {
             WorkerMessage::Event(ExecutorEvent::Started(attempt)) => {
                 tracing::debug!(task = %attempt.task, epoch = %attempt.epoch, "an attempt runs");
                 self.waits_no_more(&attempt);
+                self.idleness.has_started(attempt);
                 self.agent.started(attempt);
             }
-            WorkerMessage::Event(ExecutorEvent::Finished(executed)) => self.finished(*executed),
+            WorkerMessage::Event(ExecutorEvent::Finished(executed)) => self.has_ended(*executed),
+            WorkerMessage::Continued => self.termination.expect(Instant::now()),
+            WorkerMessage::Terminated { is_final } => self.termination.has_come(is_final),
             WorkerMessage::Event(ExecutorEvent::Abilities(abilities)) => self.agent.set_abilities(abilities),
             WorkerMessage::Event(ExecutorEvent::Sampled(samples)) => {
                 self.agent.sampled(&samples);
@@ -381,6 +396,18 @@ impl Worker {
         }
     }
 
+    fn has_ended(&mut self, executed: Executed) {
+        self.idleness.has_ended(executed.attempt, &executed.usage);
+        let decided = match self.wiring.leader {
+            // No other worker could run the task.
+            Leader::Here(_) => Some(executed),
+            Leader::Elsewhere(_) => self.termination.has_ended(executed, Instant::now()),
+        };
+        if let Some(executed) = decided {
+            self.finished(executed);
+        }
+    }
+
     fn begin_drain(&mut self, time: Duration, upload_timeout: Duration, drained: oneshot::Sender<()>) {
         let give_back_at = Instant::now() + time;
         self.drain = Some(Drain {
@@ -404,9 +431,13 @@ impl Worker {
         }
     }
 
-    fn has_result(&mut self, attempt: AttemptId, result: AttemptResult, usage: Usage) {
+    fn has_result(&mut self, attempt: AttemptId, mut result: AttemptResult, usage: Usage) {
         self.waits_no_more(&attempt);
-        self.resumable.remove(&attempt);
+        let resumable = self.resumable.remove(&attempt);
+        if let Some(lifetime) = &mut self.wiring.lifetime {
+            let has_checkpoint = resumable.is_some_and(|resumable| resumable.answers.borrow().is_some());
+            lifetime.ends(attempt, &mut result, &usage, has_checkpoint, Instant::now());
+        }
         *self.ended.entry(result.outcome.class()).or_default() += 1;
         if let Some(traces) = &self.wiring.traces {
             traces.attempt(
@@ -515,6 +546,9 @@ impl Worker {
         let devices = if is_full { start.devices.clone() } else { Vec::new() };
         let mut execution = execution(start, &self.wiring.inputs.gpus);
         self.add_traceparent(&mut execution);
+        if let Some(lifetime) = &mut self.wiring.lifetime {
+            lifetime.begins(&execution, Instant::now());
+        }
         if let (Some(pause), ExecutorKind::Process) = (&mut self.wiring.disk_pause, execution.spec.executor) {
             pause.starts(execution.attempt);
         }

@@ -73,6 +73,7 @@ fn cluster() -> Result<grey_slurm::Cluster, Error> {
 
     let global =
         Global { data_dir: None, addr: None, context: None, output: Format::Table, json: false, quiet: true };
+    grey_client::connection::tunnels::reconnect_with(grey_deploy::reconnect);
     let target = global.target()?;
     let output = Output::new(global.output, global.quiet);
     let runtime = grey_client::system::runtime()?;

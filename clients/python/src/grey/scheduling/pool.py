@@ -319,6 +319,9 @@ class Pool:
             with self._until_over():
                 request = self.builder.process(function, files, values, timeout_ms)
             request["timeout_ms"] = task_timeout_ms
+            if self.builder.has_hints:
+                # The timeout of a process is only a cap. That of a call says more, if the user has chosen it.
+                request["expected_ms"] = function.setup.members.get("timeout_ms", 0)
             return [{**request, "count": count} if count > 1 else request]
 
         def is_wanted() -> bool:

@@ -12,6 +12,7 @@ use grey_environment::{Content, LAYER_FILE, LAYER_INDEX, RESOLUTION_FILE, Step, 
 use grey_inputs::{Inputs, ProjectPart};
 use grey_proof::Digest;
 
+use super::placement::COMMON_ARCHITECTURES;
 use super::progress;
 use crate::clock::wall_ms;
 use crate::connection::session::Target;
@@ -50,8 +51,8 @@ pub(super) struct Site<'a> {
     pub(super) client: &'a Client,
     pub(super) tenant: &'a str,
     pub(super) allows_host_network: bool,
-    /// Whether the cluster takes a layer in parts.
-    pub(super) takes_parts: bool,
+    /// Whether the cluster has the feature level 38, and so takes a layer in parts.
+    pub(super) has_command_level: bool,
     pub(super) mode: Mode,
     pub(super) reporter: &'a dyn Reporter,
 }
@@ -222,6 +223,7 @@ impl<'a> Builder<'a> {
             environment_layers: if step.in_environment { self.layers.clone() } else { Vec::new() },
             cache: Some("always".to_owned()),
             timeout_ms: Some(self.placement.timeout_ms.unwrap_or(u64::MAX).min(BUILD_TIMEOUT_MS)),
+            expected_ms: self.site.has_command_level.then_some(0),
             // A visitor could read the credentials, and the result would not be cached.
             enter: Some(false),
             ..self.placement.clone()
@@ -234,6 +236,31 @@ impl<'a> Builder<'a> {
 
     /// The latest suitable result under any of a step's keys, and the task that has this key.
     async fn latest_build(
+        &self,
+        task: &TaskRequest,
+        is_suitable: &(dyn Fn(&TaskResult) -> bool + Sync),
+    ) -> Result<Option<(TaskRequest, TaskResult)>, Error> {
+        if let Some(build) = self.latest_with_any_secrets(task, is_suitable).await? {
+            return Ok(Some(build));
+        }
+        // A build names no architecture if the cluster has no worker at that time, as with an autoscaler.
+        let others = match task.architecture {
+            Some(_) => vec![None],
+            None => COMMON_ARCHITECTURES.map(|name| Some(name.to_owned())).into(),
+        };
+        let has_architecture = |result: &TaskResult| {
+            (task.architecture.is_none() || result.architecture == task.architecture) && is_suitable(result)
+        };
+        for architecture in others {
+            let other = TaskRequest { architecture, ..task.clone() };
+            if let Some(build) = self.latest_with_any_secrets(&other, &has_architecture).await? {
+                return Ok(Some(build));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn latest_with_any_secrets(
         &self,
         task: &TaskRequest,
         is_suitable: &(dyn Fn(&TaskResult) -> bool + Sync),

@@ -85,7 +85,7 @@ impl<'a> PackageBuild<'a> {
 
     /// The result of the step, which may be a failure.
     pub(super) async fn run(&mut self, builder: &mut Builder<'_>) -> Result<TaskResult, Error> {
-        let takes_parts = builder.site.takes_parts;
+        let takes_parts = builder.site.has_command_level;
         if builder.site.mode != Mode::Refresh {
             if let Some(result) = self.find(builder).await? {
                 return Ok(result);
@@ -100,7 +100,7 @@ impl<'a> PackageBuild<'a> {
     }
 
     async fn find(&mut self, builder: &mut Builder<'_>) -> Result<Option<TaskResult>, Error> {
-        if builder.site.takes_parts {
+        if builder.site.has_command_level {
             if self.is_for_command
                 && let Some(earlier) = self.stored(&self.taken_from, builder).await?
             {

@@ -1,11 +1,11 @@
 //! Where the environment of a task is built. All of this is in the build's cache key, so it has nothing that users change
 //! between runs, such as cores and GPUs.
 
-use grey_api::{Capacity, ConstraintsRequest, EqualWorkers, TaskRequest};
+use grey_api::{Capacity, ConstraintsRequest, EqualWorkers, StoredEnvironment, TaskRequest};
 use grey_request::{named_partition, worker_set};
 
-/// The architecture for which most packages exist.
-const COMMON_ARCHITECTURE: &str = "x86_64";
+/// The architectures for which packages exist. The first one has the most.
+pub(super) const COMMON_ARCHITECTURES: [&str; 2] = ["x86_64", "aarch64"];
 
 /// Whether a task on a local cluster sees the user's files and programs.
 pub(crate) fn sees_this_machine(task: &TaskRequest) -> bool {
@@ -45,7 +45,7 @@ pub(super) fn suitable<'a>(
 fn architecture(task: &TaskRequest, capacity: &Capacity) -> Option<String> {
     let rank = |workers: &EqualWorkers| {
         let name = workers.architecture.clone()?;
-        Some((!(workers.present && workers.open), name != COMMON_ARCHITECTURE, name))
+        Some((!(workers.present && workers.open), name != COMMON_ARCHITECTURES[0], name))
     };
     let build = TaskRequest { constraints: task.constraints.clone(), ..TaskRequest::default() };
     let best = [task, &build].into_iter().find_map(|task| suitable(task, capacity).filter_map(rank).min());
@@ -63,6 +63,15 @@ pub(super) fn of(task: &TaskRequest, capacity: &Capacity, network: Option<&str>)
         include_workers: Vec::new(),
         ..task.constraints.clone().unwrap_or_default()
     };
+    // The workers for the task may reach no package index.
+    if let Some(builds) = capacity.partition(Some(StoredEnvironment::BUILD_PARTITION)) {
+        constraints = ConstraintsRequest {
+            partition: Some(builds.name.clone()),
+            sandbox: constraints.sandbox,
+            tier: constraints.tier,
+            ..ConstraintsRequest::default()
+        };
+    }
     let is_full =
         [&capacity.sandbox, &constraints.sandbox].iter().any(|level| level.as_deref() == Some("full"))
             || matches!(task.network.as_deref(), Some("none" | "internet"))

@@ -199,8 +199,8 @@ impl Environments {
         }
         let capacity = client.call(calls::get_capacity().tenant(request.tenant.as_deref())).await?;
         let (tenant, allows_host_network, mut all) = (&capacity.tenant, capacity.host_network, Vec::new());
-        let takes_parts = capacity.environment_parts;
-        let site = Site { target, client, tenant, allows_host_network, takes_parts, mode, reporter };
+        let has_command_level = capacity.environment_parts;
+        let site = Site { target, client, tenant, allows_host_network, has_command_level, mode, reporter };
         for ((wanted, _), Shared { source, walk, tasks, .. }) in &self.all {
             let is_copy = wanted.choice == EnvironmentChoice::Local;
             if is_copy && !(wanted.extras.is_empty() && wanted.groups.is_empty()) {

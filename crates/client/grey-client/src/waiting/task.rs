@@ -12,6 +12,8 @@ use crate::{NoticeKind, Reporter, harmless};
 
 /// How long one request waits for the task to end, in milliseconds.
 const REQUEST_WAIT_MS: u64 = 30_000;
+/// How often the reason for a wait is fetched, in milliseconds.
+const REASON_INTERVAL_MS: u64 = 5_000;
 /// How often the time of a task without output is shown, in milliseconds.
 const PROGRESS_MS: u64 = 1_000;
 /// How long a cancel may still take after a second signal. Both signals can come at once.
@@ -49,7 +51,12 @@ pub async fn wait(
                 Ok(status) if status.ended() => return Ok(Some(status)),
                 Ok(status) => {
                     let is_silent = reporter.shows_progress() && !reporter.has_output();
-                    (tries, wait_ms) = (0, if is_silent { PROGRESS_MS } else { REQUEST_WAIT_MS });
+                    tries = 0;
+                    wait_ms = match status.reason {
+                        _ if is_silent => PROGRESS_MS,
+                        Some(_) => REASON_INTERVAL_MS,
+                        None => REQUEST_WAIT_MS,
+                    };
                     if is_silent && status.state == "running" {
                         reporter.progress(&format!("{task} runs, {} s", begun.elapsed().as_secs()));
                     }

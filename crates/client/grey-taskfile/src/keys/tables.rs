@@ -496,6 +496,7 @@ mod tests {
                     "private_inputs",
                     "absent_files",
                     "output_directories",
+                    "expected_ms",
                     "commit",
                     "offered_input",
                     "list_changes",

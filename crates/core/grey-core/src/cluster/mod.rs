@@ -1,5 +1,6 @@
 //! The cluster as a whole: its founding, nodes, trust, time, upgrades and recovery.
 
+mod address;
 mod authority;
 mod bootstrap;
 mod certificates;
@@ -16,6 +17,7 @@ mod trust;
 mod upgrade;
 mod worker_tokens;
 
+pub use address::SetNodeAddress;
 pub use authority::*;
 pub use bootstrap::*;
 pub use date::*;

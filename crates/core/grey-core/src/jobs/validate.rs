@@ -216,6 +216,9 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     if spec.options.stop_grace_ms.is_some_and(|grace_ms| grace_ms > limits::STOP_GRACE_MS) {
         return refuse("stop_grace_ms", "is too long", limits::STOP_GRACE_MS);
     }
+    if spec.options.expected_ms > Some(limits::TIMEOUT_MS) {
+        return refuse("expected_ms", "is too long", limits::TIMEOUT_MS);
+    }
     if spec.options.disconnect_ms > Some(limits::DISCONNECT_MS) {
         return refuse("disconnect_ms", "is too long", limits::DISCONNECT_MS);
     }

@@ -21,6 +21,7 @@ mod forecast;
 mod gang;
 mod holdings;
 mod line;
+mod machines;
 mod pool_order;
 mod preemption;
 mod prefetch;
@@ -33,8 +34,9 @@ mod steal;
 mod victims;
 mod what_if;
 
-pub use demand::{Demand, Shape, demand, machines_for};
+pub use demand::{Demand, demand};
 pub use forecast::expected_wait_us;
+pub use machines::{MachineSize, PoolOffer, PoolPlan, Shape, plan_machines};
 pub use preemption::preempt;
 pub use replay::{Replay, ReplayedJob, TraceJob, replay};
 /// Version of the newest rule. A plan names the version of its rule.

@@ -13,4 +13,4 @@ mod sentences;
 mod switches;
 mod verification;
 
-pub use commands::{RecordUpload, SetNodeAddress};
+pub use commands::RecordUpload;

@@ -94,17 +94,27 @@ impl State {
         usable.map(|(_, worker)| worker).filter(|worker| worker.suits(spec) && !self.is_blocked(&worker.node))
     }
 
-    /// A task is expected to need the mean time of its job's attempts. Until one has ended, only a timeout of its own
-    /// tells anything. A task that resumes can use any time.
     pub fn applicant(&self, group: TaskId) -> Option<Applicant> {
-        let (spec, job) = (self.spec(group)?, self.groups.get(&group)?.job);
+        let job = self.groups.get(&group)?.job;
         let tenant = self.jobs.get(&job)?.info.tenant;
+        self.applicant_of(tenant, self.spec(group)?, self.job_service(job).known_duration_us())
+    }
+
+    /// A task is expected to need the mean time of its job's attempts. Until one has ended, only a timeout that its user
+    /// has chosen tells anything. A task that resumes can use any time.
+    pub(crate) fn applicant_of(
+        &self,
+        tenant: TenantId,
+        spec: &TaskSpec,
+        mean_us: Option<u64>,
+    ) -> Option<Applicant> {
         let says_nothing = [self.tenants.get(&tenant)?.defaults.timeout_ms, limits::TIMEOUT_MS];
-        let needs_ms = match self.job_service(job).known_duration_us() {
+        let needs_ms = match (mean_us, spec.options.expected_ms) {
             _ if spec.options.resume.is_some() => 0,
-            Some(mean_us) => mean_us.div_ceil(1_000).min(spec.timeout_ms),
-            None if says_nothing.contains(&spec.timeout_ms) => 0,
-            None => spec.timeout_ms,
+            (Some(mean_us), _) => mean_us.div_ceil(1_000).min(spec.timeout_ms),
+            (None, Some(expected_ms)) => expected_ms.min(spec.timeout_ms),
+            (None, None) if says_nothing.contains(&spec.timeout_ms) => 0,
+            (None, None) => spec.timeout_ms,
         };
         Some(Applicant { tenant, needs_ms, needs_user: self.needs_user(tenant, spec) })
     }

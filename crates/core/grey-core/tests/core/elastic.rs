@@ -5,11 +5,12 @@ use grey_core::{
     ForgetNode, JoinTokenRow, LoseWorker, NewNode, NodeRole, NodeStanding, QuotaResource, Rejection,
     RemoveWorkersOfToken, Resources, Restriction, SetNodeStanding, SetResourceQuota, Shape, State, Submit,
     TIME_LEFT_LABEL, TaskSpec, TenantId, TokenRole, WorkerId, WorkerTerms, WorkerTokenRow, apply, demand,
-    limits, machines_for, plan,
+    limits, plan,
 };
 use grey_proof::Digest;
 
 use crate::identity::{NOW, admit, assert_rows_are_all, token};
+use crate::support::machines_for;
 use crate::support::{announcement, applied, founded_at_newest, new_node, spec, submit};
 
 const TOKEN: Digest = Digest([7; 32]);
@@ -217,4 +218,64 @@ fn demand_leaves_out_what_a_quota_holds_back_and_fills_pools_in_their_order() {
     };
     assert_eq!(machines_for(&demand, &[pool(4, None, 100), pool(8, None, 100)]), [5, 3]);
     assert_eq!(machines_for(&demand, &[pool(4, None, 2), pool(8, Some(HOUR_MS), 100)]), [2, 2]);
+}
+
+fn with_gpu(spec: TaskSpec) -> TaskSpec {
+    TaskSpec { devices: vec![grey_core::Devices { name: "gpu".to_owned(), count: 1 }], ..spec }
+}
+
+fn of_cores(count: u64) -> TaskSpec {
+    let resources = Resources { cpu_millicores: count * 1_000, memory_bytes: 1 << 20, disk_bytes: 0 };
+    TaskSpec { resources, ..spec("work") }
+}
+
+#[test]
+fn plan_has_the_part_of_each_new_machine_and_keeps_a_gpu_only_for_a_task_that_needs_one() {
+    use grey_core::{PoolOffer, plan_machines};
+    let node = |cores: u64, gpus| Shape {
+        cpu_millicores: cores * 1_000,
+        memory_bytes: 1 << 30,
+        devices: [("gpu".to_owned(), gpus)].into(),
+        ..Shape::default()
+    };
+    let starting = Shape { is_for_devices: true, ..node(2, 1) };
+    let pools = [PoolOffer { shape: node(8, 4), machines: vec![starting], available: 3 }];
+    let plan = |state: &State| {
+        let plan = plan_machines(&demand(state), &pools).remove(0);
+        let sizes =
+            plan.new.iter().map(|size| (size.cpu_millicores / 1_000, size.devices.get("gpu").copied()));
+        (plan.is_needed[0], sizes.collect::<Vec<_>>())
+    };
+    let (mut state, _) = founded_at_newest();
+    assert_eq!(plan(&state), (false, vec![]));
+    submit_as(&mut state, 2, of_cores(1), 3);
+    assert_eq!(plan(&state), (false, vec![(3, None)]));
+    submit_as(&mut state, 2, with_gpu(of_cores(1)), 1);
+    assert_eq!(plan(&state), (true, vec![(2, None)]));
+    submit_as(&mut state, 2, with_gpu(of_cores(1)), 20);
+    assert_eq!(plan(&state), (true, vec![(6, Some(4)), (4, Some(4))]));
+}
+
+#[test]
+fn timeout_that_is_only_a_cap_keeps_no_task_from_a_pool() {
+    let restriction = Restriction { tenants: Vec::new(), deadline_ms: Some(HOUR_MS) };
+    let pool = Shape { cpu_millicores: 1_000, memory_bytes: 1 << 30, restriction, ..Shape::default() };
+    for (expected_ms, machines) in [(None, 0), (Some(2 * HOUR_MS), 0), (Some(HOUR_MS), 1), (Some(0), 1)] {
+        let (mut state, _) = founded_at_newest();
+        let mut spec = TaskSpec { timeout_ms: 6 * HOUR_MS, ..of_cores(1) };
+        spec.options.expected_ms = expected_ms;
+        submit_as(&mut state, 2, spec, 1);
+        assert_eq!(machines_for(&demand(&state), &[(pool.clone(), 9)]), [machines], "{expected_ms:?}");
+    }
+}
+
+#[test]
+fn task_that_is_prefetched_behind_another_is_still_demand() {
+    let mut state = with_token(None, WorkerTerms::default());
+    let worker = join(&mut state, 2, &[]).unwrap();
+    submit_as(&mut state, 2, cores(1), 2);
+    let planned = plan(&state, 100);
+    applied(&mut state, Command::Plan(planned)).answer.unwrap();
+    assert_eq!(state.workers()[&worker].held, 2);
+    assert_eq!(demand(&state).iter().map(|kind| kind.tasks).collect::<Vec<_>>(), [1]);
 }

@@ -34,6 +34,7 @@ const OPTIONS: TaskOptions = TaskOptions {
     listed_bytes: None,
     webhook: None,
     description: None,
+    expected_ms: None,
     disconnect_ms: None,
     sized_pools: None,
     directories: None,

@@ -167,6 +167,7 @@ fn cases_with(digest: Digest, directory: DirectoryReference, part: ArrayPart, se
         preempts = set => Hit, Keeps;
         stop_grace_ms = Some(1) => Hit, Keeps;
         disconnect_ms = Some(1) => Hit, Keeps;
+        expected_ms = Some(1) => Hit, Keeps;
         requeue = set => Hit, Keeps;
         at_most_once = set => Hit, Keeps;
         resume = set => Hit, Keeps;

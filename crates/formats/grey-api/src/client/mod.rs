@@ -38,7 +38,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::http::Extensions;
 use hyper::{HeaderMap, Method, Response, StatusCode, header};
 use in_process::{InProcess, InProcessApi};
-use network::Network;
+use network::{Network, Repair};
 use parking_lot::Mutex;
 use request_body::{FileBody, PiecesBody};
 use retry::{Attempts, Retries, RetryOptions, with_doubt};
@@ -220,6 +220,19 @@ impl Client {
         source: impl Fn() -> Option<String> + Send + Sync + 'static,
     ) -> Client {
         self.token.source = Some(Box::new(source));
+        self
+    }
+
+    /// Calls `repair` when no node accepts a connection, and tries again if it returns true. It may block. Its error
+    /// becomes the reason of the failure.
+    #[must_use]
+    pub fn with_repair(
+        mut self,
+        repair: impl Fn() -> Result<bool, String> + Send + Sync + 'static,
+    ) -> Client {
+        if let Transport::Network(network) = &mut self.transport {
+            network.repair = Some(Repair(Arc::new(repair)));
+        }
         self
     }
 

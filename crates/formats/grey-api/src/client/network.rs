@@ -1,8 +1,9 @@
 //! The transport over few connections: HTTP/1.1 on a unix socket, on the loopback interface, or over TLS.
 
-use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -50,12 +51,22 @@ async fn handshake(to: Alternatives, backlog: Backlog) -> io::Result<SendRequest
     Ok(sender)
 }
 
+/// Mends the way to a cluster, such as a tunnel. It blocks, and returns whether another try is of use, or why it has failed.
+pub(super) struct Repair(pub(super) Arc<dyn Fn() -> Result<bool, String> + Send + Sync>);
+
+impl fmt::Debug for Repair {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Repair")
+    }
+}
+
 /// The nodes of a cluster, and the connections to them.
 #[derive(Debug)]
 pub(super) struct Network {
     address: Address,
     pub(super) others: Vec<Address>,
     pub(super) trust: Option<Trust>,
+    pub(super) repair: Option<Repair>,
     /// The position of the address that is tried first; the others follow it in their order.
     current: AtomicUsize,
     /// The position of the address that accepted the last connection.
@@ -70,6 +81,7 @@ impl Network {
             address,
             others: Vec::new(),
             trust: None,
+            repair: None,
             current: AtomicUsize::new(0),
             asked: AtomicUsize::new(0),
             idle: Mutex::new(Vec::new()),
@@ -98,9 +110,25 @@ impl Network {
         ClientError::Broken { address: self.address().to_string(), reason: reason.to_string() }
     }
 
+    /// Opens a connection, if need be after a repair of the way to the nodes.
+    async fn connect(&self, backlog: Backlog) -> Result<Open, ClientError> {
+        let opened = self.connect_to_first(backlog).await;
+        let (Err(ClientError::Unreachable { address, tls, .. }), Some(Repair(repair))) =
+            (&opened, &self.repair)
+        else {
+            return opened;
+        };
+        let repair = repair.clone();
+        match tokio::task::spawn_blocking(move || repair()).await {
+            Ok(Ok(true)) => self.connect_to_first(backlog).await,
+            Ok(Err(reason)) => Err(ClientError::Unreachable { address: address.clone(), reason, tls: *tls }),
+            Ok(Ok(false)) | Err(_) => opened,
+        }
+    }
+
     /// Opens a connection to the first node that accepts one. If a node is slow, the client tries the next one in
     /// parallel, as RFC 8305 does with the addresses of one host: a dead machine does not refuse connections.
-    async fn connect(&self, backlog: Backlog) -> Result<Open, ClientError> {
+    async fn connect_to_first(&self, backlog: Backlog) -> Result<Open, ClientError> {
         let (count, first) = (self.count(), self.current.load(Ordering::Relaxed));
         let within = if count == 1 { CONNECT_TIMEOUT } else { CONNECT_TIMEOUT_OF_SEVERAL };
         let order: Vec<usize> = (first..count).chain(0..first.min(count)).collect();

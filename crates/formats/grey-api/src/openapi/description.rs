@@ -162,8 +162,9 @@ fn operation(endpoint: &Endpoint) -> Value {
         }));
         parameters.push(json!({
             "name": "Grey-Unplaceable", "in": "header",
-            "description": "whether a local cluster queues a task that its worker cannot run, or refuses it",
-            "schema": { "type": "string", "enum": ["queue", "refuse"], "default": "queue" },
+            "description": "whether to queue or refuse a task that neither a worker nor a pool of machines can run. By \
+                default, a local cluster queues it, and a cluster with pools refuses it. Any other cluster queues it",
+            "schema": { "type": "string", "enum": ["queue", "refuse"] },
         }));
     }
     let (is_log, is_stream) = (endpoint.path.ends_with("/logs"), endpoint.response == "text/event-stream");

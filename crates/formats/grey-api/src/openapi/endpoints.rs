@@ -527,8 +527,8 @@ endpoints! {
     get_demand() = get "/v1/cluster/demand", ReadCluster, gives DemandList,
         "Get the tasks that wait only for a worker, by kind";
     report_pools() = post "/v1/cluster/demand",
-        ChangeNodes, takes MachinePools, gives MachinesWanted, repeat Always,
-        "Report pools of machines, and get the number that each needs";
+        ChangeNodes, query WaitForDemand, takes MachinePools, gives MachinesWanted, repeat Always,
+        "Report pools of machines, and get the machines that each needs";
     get_cluster_load() = get "/v1/cluster/load", ReadCluster, gives ClusterLoad,
         "Get the load and the queue of the last hour";
     get_retention() = get "/v1/cluster/retention", ReadCluster, gives RetentionTimes,

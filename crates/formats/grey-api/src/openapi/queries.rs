@@ -84,6 +84,10 @@ queries! {
     WaitForAny {
         wait_ms: u64 = "long poll: respond when one has finished, or after this time in milliseconds, at most 60000",
     }
+    /// A wait for a reason to start or stop machines.
+    WaitForDemand {
+        wait_ms: u64 = "long poll: unless a new machine is needed, respond when the cluster changes, or after this time in milliseconds, at most 60000",
+    }
     /// An attempt of a task.
     Attempt {
         attempt: u32 = "number of the attempt; default: the latest",

@@ -22,8 +22,8 @@ use crate::types::cluster::sampling::{
     OutvotedTask, ReputationList, SamplingRequest, SamplingStatus, WorkerReputation,
 };
 use crate::types::cluster::scaling::{
-    DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, WorkerShape, WorkerTokenRequest,
-    WorkerTokenStatus, WorkersRemoved,
+    DemandKind, DemandList, MachinePool, MachinePools, MachinesWanted, PoolMachine, PoolPlan, WorkerShape,
+    WorkerTokenRequest, WorkerTokenStatus, WorkersRemoved,
 };
 use crate::types::cluster::servers::{CopyStatus, ReplicationStatus, ServerStatus};
 use crate::types::cluster::trust::{NodeAppraisalStatus, TrustPolicyChange, TrustPolicyStatus};
@@ -89,6 +89,8 @@ use crate::types::words::{AuditOutcomeName, JobState, MissedRunsRule, OverlapRul
     DemandList,
     MachinePool,
     MachinePools,
+    PoolMachine,
+    PoolPlan,
     MachinesWanted,
     WorkerShape,
     WorkerTokenRequest,

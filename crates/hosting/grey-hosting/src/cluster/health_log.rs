@@ -55,7 +55,7 @@ fn changes<'a>(before: &Workers, now: &'a Workers) -> Vec<(&'a str, &'static str
 pub(super) async fn log_workers(control: ControlClient) {
     let mut known = Workers::new();
     loop {
-        tokio::time::sleep(WORKERS_INTERVAL).await;
+        grey_node::rest::pause(WORKERS_INTERVAL).await;
         let found = control.read_local(|replica| {
             let workers = known_workers(replica.state());
             let found =

@@ -5,6 +5,7 @@ mod content_move;
 mod health_log;
 mod incarnation;
 mod listener;
+mod own_address;
 mod place;
 pub(crate) mod recover;
 pub(crate) mod restore;

@@ -60,6 +60,7 @@ use tokio_rustls::rustls::server::ResolvesServerCert;
 use super::content_move::{BucketAccess, open_bucket};
 use super::health_log::{log_leadership, log_workers};
 use super::listener::{Connections, ListenerTls, listen};
+use super::own_address::keep_address;
 use crate::startup::{bootstrap, runtime, start_node, wait_for_end};
 
 /// Blobs that wait to be fetched from other servers. The collector fetches those that find no room.
@@ -97,11 +98,15 @@ fn enter(
     joining: &Joining,
     servers: &[String],
     token: &str,
+    timeout: Option<Duration>,
 ) -> Result<NodeCredentials, NodeError> {
     let token: JoinToken = token.parse()?;
     let trust = Trust::of_cluster(token.cluster());
     let dialler = Dialler::new(Arc::new(client_config(&trust, None)?));
-    let accept = runtime.block_on(joining.enter(&dialler, servers, &token))?;
+    let entered = runtime.block_on(async {
+        tokio::time::timeout(timeout.unwrap_or(Duration::MAX), joining.enter(&dialler, servers, &token)).await
+    });
+    let accept = entered.map_err(|_| NodeError::JoinTimeout { servers: servers.join(", ") })??;
     tracing::info!(cluster = %accept.cluster, server = ?accept.server, "joined the cluster");
     if joining.role == NodeRole::Server {
         initial_sync::note(directory)?;
@@ -109,12 +114,13 @@ fn enter(
     NodeCredentials::accepted(directory, joining.role, &accept)
 }
 
-/// The credentials of a node. A node without credentials joins the cluster first.
+/// The credentials of a node. A node without credentials joins the cluster first, within the timeout.
 pub(super) fn open_or_join(
     runtime: &tokio::runtime::Runtime,
     directory: &Path,
     joining: &Joining,
     join: Option<&Join>,
+    timeout: Option<Duration>,
 ) -> Result<NodeCredentials, NodeError> {
     if let Some(credentials) = NodeCredentials::open(directory, joining.role)? {
         let token = join.and_then(|join| join.token.as_ref()?.read().ok()?.parse::<JoinToken>().ok());
@@ -142,7 +148,7 @@ pub(super) fn open_or_join(
     })?;
     let token = token.read().map_err(|error| NodeError::Config(error.to_string()))?;
     let servers: Vec<String> = join.servers.iter().map(ToString::to_string).collect();
-    enter(runtime, directory, joining, &servers, &token)
+    enter(runtime, directory, joining, &servers, &token, timeout)
 }
 
 /// Runs a server until it is stopped or fails.
@@ -178,7 +184,7 @@ pub fn run_server(
     // A server that joins before it can listen would count as lost.
     must_be_free(config.listen, "--listen")?;
     config.metrics_listen.map_or(Ok(()), |address| must_be_free(address, "--metrics-listen"))?;
-    let credentials = open_or_join(&runtime, directory, &joining, config.join.as_ref())?;
+    let credentials = open_or_join(&runtime, directory, &joining, config.join.as_ref(), None)?;
     let blob_store = BlobStore::open(&directory.join("blobs"))?;
     check_place(directory, &blob_store, config.content_store.as_ref())?;
     let bucket = open_bucket(config, access, credentials.cluster())?;
@@ -358,7 +364,7 @@ async fn serve(
     let ended = tokio::select! {
         ended = wait_for_end(&node, &threads.ended, None) => ended,
         removed = doubt.until_removed(&others, &tls_key, Asker::Server { number: own }, &config.data_dir) => Err(removed),
-        apart = until_another_has_a_bucket(link.servers(), config.content_store.as_ref()) => Err(apart),
+        apart = until_another_has_a_bucket(link.servers(), own, config.content_store.as_ref()) => Err(apart),
         diverged = until_diverged(threads.control.clone(), link.servers(), own, &config.data_dir) => Err(diverged),
     };
     // An interrupted founding would leave the new cluster below the newest feature level.
@@ -384,7 +390,11 @@ async fn serve(
 /// Starts the tasks that log changes of the cluster, and that check this server's place in it.
 fn watch_membership(config: &ServerConfig, threads: &ServerThreads, itself: Digest, doubt: RemovalCheck) {
     spawn_task("membership", look_for_itself(threads.membership.clone(), itself, doubt));
-    spawn_task("address", check_address(threads.membership.clone(), itself, config.advertise.to_string()));
+    let advertised = config.advertise.to_string();
+    spawn_task(
+        "address",
+        keep_address(threads.membership.clone(), threads.control_client(), itself, advertised),
+    );
     spawn_task("log-leadership", log_leadership(threads.role.clone()));
     spawn_task("log-workers", log_workers(threads.control_client()));
 }
@@ -565,34 +575,6 @@ async fn look_for_itself(
     while membership.wait_for(|membership| is_missing(membership)).await.is_ok() {
         doubt.raise();
         tokio::time::sleep(OWN_MEMBERSHIP_INTERVAL).await;
-    }
-}
-
-/// Logs an error if the cluster knows this server at another address. Other nodes then cannot reach it.
-async fn check_address(
-    mut membership: watch::Receiver<Arc<MembershipView>>,
-    itself: Digest,
-    advertised: String,
-) {
-    // The wait fails only when the server ends.
-    let Ok(found) = membership.wait_for(|membership| membership.node(&itself).is_some()).await else {
-        return;
-    };
-    let known = found.node(&itself).map_or("", |node| node.address.as_str());
-    if known != advertised {
-        let way = if found.servers().count() > 1 {
-            "remove it with `grey node remove` and let it join again with a new data directory"
-        } else {
-            "write a backup with `grey cluster snapshot` at the known address (`ip address add ADDRESS dev lo` lends it \
-             to this machine), and restore it at the new address. This server cannot renew its certificate: if \
-             that has expired, give the command GREY_ACCEPT_EXPIRED=true"
-        };
-        tracing::error!(
-            known,
-            advertised,
-            "other nodes cannot reach this server: the cluster knows it at another address; start it with that one, or \
-             {way}"
-        );
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use grey_agent::Executor;
+use grey_api::health::Condition;
 use grey_blob::BlobStore;
 use grey_core::{CertifiedTier, NodeRole, SandboxLevel, Signer, Tier, certified_tier, validate};
 use grey_disk::DirectoryDisk;
@@ -24,7 +25,7 @@ use grey_node::credentials::{
 use grey_node::error::NodeError;
 use grey_node::files::lock_after_predecessor;
 use grey_node::format::{check_node_directory, is_node_directory, until_directory_is_gone};
-use grey_node::membership::RenewalCall;
+use grey_node::membership::{RenewalCall, ServerPlace};
 use grey_node::metrics::Meters;
 use grey_node::node_client::{Asker, ClusterLink, Joining, RemovalCheck};
 use grey_node::spawn::{spawn_blocking, spawn_task};
@@ -34,8 +35,9 @@ use grey_trust::tls_key_of_seed;
 use grey_worker::devices::gpus::{Offer, offer};
 use grey_worker::inspection::{Inspection, must_enforce};
 use grey_worker::{
-    ApiAccess, ApiRoute, BlobCache, Executors, Here, LocalLogs, OwnAddress, WorkerKind, WorkerOptions,
-    find_servers, follow_renewal_calls, link_to_leader, process_options, report_troubles, start_worker,
+    ApiAccess, ApiRoute, BlobCache, Executors, Here, Lifetime, LocalLogs, OwnAddress, WorkerKind,
+    WorkerOptions, find_servers, follow_renewal_calls, follow_server_file, link_to_leader, listed_server,
+    process_options, report_troubles, start_worker,
 };
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::{Notify, watch};
@@ -79,7 +81,8 @@ pub fn run_worker(
 ) -> Result<(), NodeError> {
     crate::startup::signals::exit_until_started()?;
     let deadline = config.deadline.map(|time| Instant::now() + time);
-    let mut offered = offer(&config.labels, &config.devices, config.finds_cards)?;
+    let config = &with_listed_server(config);
+    let (mut offered, gpu_failure) = offer_without_broken_gpus(config)?;
     if config.confines {
         offered.confine(&config.cdi_dirs)?;
     }
@@ -108,12 +111,61 @@ pub fn run_worker(
     config.metrics_listen.map_or(Ok(()), |address| must_be_free(address, "--metrics-listen"))?;
     let join = || Join { servers: config.servers.clone(), token: config.token.clone() };
     let join = (!config.servers.is_empty()).then(join);
-    let credentials = open_or_join(&runtime, directory, &joining, join.as_ref())?;
-    let served = runtime.block_on(work(config, credentials, joining, launcher, offered, deadline, on_ready));
+    // A borrowed machine is of no use while no server answers.
+    let credentials = open_or_join(&runtime, directory, &joining, join.as_ref(), config.idle_exit)?;
+    let machine = Machine { launcher, offer: offered, gpu_failure, deadline };
+    let served = runtime.block_on(work(config, credentials, joining, machine, on_ready));
     runtime.shutdown_timeout(SHUTDOWN_GRACE);
     match served? {
         Membership::Kept => Ok(()),
         Membership::Ended => forget_identity(directory),
+    }
+}
+
+/// The facts of a worker's machine that are known before it joins.
+struct Machine {
+    launcher: PathBuf,
+    offer: Offer,
+    /// The reason why it offers no GPUs, although it was to find them.
+    gpu_failure: Option<String>,
+    deadline: Option<Instant>,
+}
+
+/// The configuration with the address in its `server_file`, which is newer than any other.
+fn with_listed_server(config: &WorkerConfig) -> WorkerConfig {
+    let mut config = config.clone();
+    if let Some(listed) = config.server_file.as_deref().and_then(listed_server) {
+        config.servers = vec![listed];
+    }
+    config
+}
+
+/// A machine whose driver is broken can still run tasks without GPUs.
+fn offer_without_broken_gpus(config: &WorkerConfig) -> Result<(Offer, Option<String>), NodeError> {
+    match offer(&config.labels, &config.devices, config.finds_cards) {
+        Err(NodeError::Gpus { tool, reason }) => {
+            let failure = format!("`{tool}` does not list the GPUs: {reason}");
+            tracing::warn!("{failure}; this worker offers none");
+            Ok((offer(&config.labels, &config.devices, false)?, Some(failure)))
+        }
+        other => Ok((other?, None)),
+    }
+}
+
+/// Starts the tasks that find the servers when those of the last run do not answer.
+fn look_for_servers(
+    config: &WorkerConfig,
+    link: &ClusterLink,
+    found: &watch::Sender<Vec<ServerPlace>>,
+    has_registered: &Arc<AtomicBool>,
+) {
+    let configured = config.servers.iter().map(ToString::to_string).collect();
+    spawn_task(
+        "find-servers",
+        find_servers(configured, link.dialler.clone(), found.clone(), has_registered.clone()),
+    );
+    if let Some(file) = config.server_file.clone() {
+        spawn_task("server-file", follow_server_file(file, link.dialler.clone(), found.clone()));
     }
 }
 
@@ -252,9 +304,7 @@ async fn work(
     config: &WorkerConfig,
     credentials: NodeCredentials,
     joining: Joining,
-    launcher: PathBuf,
-    offer: Offer,
-    deadline: Option<Instant>,
+    Machine { launcher, offer, gpu_failure, deadline }: Machine,
     on_ready: Box<dyn FnOnce(&WorkerReady) + '_>,
 ) -> Result<Membership, NodeError> {
     let data_dir = config.data_dir.as_path();
@@ -263,6 +313,7 @@ async fn work(
     let (signer, tls_key) = (signer_of(&credentials)?, tls_key_of_seed(&joining.tls_seed));
     let (link, found) = ClusterLink::new(signer.cluster, &credentials.tls, credentials.servers())?;
     let link = link.with_detours(&config.servers)?;
+    link.troubles.set(Condition::GpusNotListed, gpu_failure);
     let (worker, messages) = channel();
     let executors = start_executors(config, launcher, &link, worker.clone()).await?;
     let process = executors.process.clone();
@@ -299,6 +350,10 @@ async fn work(
             is_successor: place.is_unchanged(),
             address: OwnAddress::new(link.places.clone(), &config.servers),
             deadline,
+            lifetime: config
+                .lifetime
+                .zip(deadline)
+                .map(|(length, end)| Lifetime::new(length, end.into_std())),
             on_registration: on_registration(place.clone(), has_registered.clone()),
             is_appraised: first.as_ref().map(|first| first.is_appraised.clone()),
         },
@@ -307,11 +362,7 @@ async fn work(
 
     let (servers, doubt, seed) =
         (Arc::new(link.servers()), RemovalCheck::default(), grey_node::random::seed()?);
-    let configured = config.servers.iter().map(ToString::to_string).collect();
-    spawn_task(
-        "find-servers",
-        find_servers(configured, link.dialler.clone(), found.clone(), has_registered.clone()),
-    );
+    look_for_servers(config, &link, &found, &has_registered);
     let here = here(&process, blobs, worker.clone(), doubt.clone());
     grey_worker::date::watch_clock(link.troubles.clone());
     spawn_task("link", link_to_leader(servers.clone(), signer.cluster, found, said, here, seed));

@@ -12,6 +12,8 @@ use grey_node::attempts::messages::WorkerMessage;
 use grey_node::config::WorkerConfig;
 use grey_node::credentials::{NODE_FILE, NODE_KEY_FILE};
 use grey_node::error::NodeError;
+use rustix::process::Signal;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -43,10 +45,23 @@ pub(super) async fn until_end(
             _ => pending().await,
         }
     };
+    let mut continued = signal(SignalKind::from_raw(Signal::CONT.as_raw()))
+        .map_err(NodeError::io("watch", "the signal SIGCONT"))?;
+    let forewarn = async {
+        while continued.recv().await.is_some() {
+            drop(worker.send(WorkerMessage::Continued));
+        }
+        pending().await
+    };
     let at_once = config.is_ephemeral.then_some(Duration::ZERO);
     let (reason, drain_for) = tokio::select! {
         () = ended.notified() => return Ok(Membership::Kept),
-        _ = terminated.recv() => ("SIGTERM", config.drain_on_term.or(at_once)),
+        never = forewarn => never,
+        _ = terminated.recv() => {
+            let drain_for = config.drain_on_term.or(at_once);
+            drop(worker.send(WorkerMessage::Terminated { is_final: drain_for == Some(Duration::ZERO) }));
+            ("SIGTERM", drain_for)
+        }
         _ = interrupted.recv() => ("SIGINT", at_once),
         // A task may have started in this moment.
         () = idle => ("the idle time", Some(Duration::from_millis(limits::TIMEOUT_MS))),

@@ -79,6 +79,16 @@ fn is_installed_locally(path: &[u8]) -> bool {
     ["bin", "include", "lib", "lib32", "lib64", "libexec", "sbin"].iter().any(|name| below.starts_with(name))
 }
 
+/// Whether Python looks for a path at each start. In an environment, it looks for its library in each directory above
+/// its program, which lies below the `trees` of its worker.
+fn is_of_python_start(path: &Path, trees: Option<&Path>) -> bool {
+    let library = path.ancestors().take(2).find(|one| one.ends_with("lib"));
+    match (library.and_then(Path::parent), trees) {
+        (Some(prefix), Some(trees)) => trees.starts_with(prefix) || prefix.starts_with(trees),
+        _ => path == Path::new("/usr/pyvenv.cfg"),
+    }
+}
+
 /// The paths that an attempt has used outside of its inputs, with their states.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ReadList(pub BTreeMap<Vec<u8>, Entry>);
@@ -135,6 +145,22 @@ impl ReadList {
         self.0.iter().all(|(path, entry)| entry.is_of_distribution(path))
     }
 
+    /// Whether it has only paths that change when an administrator installs programs, and directories on the way.
+    pub fn is_only_programs(&self) -> bool {
+        let trees = self
+            .0
+            .keys()
+            .map(|path| as_path(path))
+            .find(|path| path.ends_with("trees/lib"))
+            .and_then(Path::parent);
+        self.0.iter().all(|(path, entry)| match entry.state {
+            _ if entry.is_of_distribution(path) || is_installed_locally(path) => true,
+            State::Directory { names: None, modified: None, .. } => true,
+            State::Missing => is_of_python_start(as_path(path), trees),
+            _ => false,
+        })
+    }
+
     /// Whether a task at the isolation level `full` could have used all of its paths.
     pub fn is_shown_at_full(&self) -> bool {
         self.0.keys().all(|path| is_shown_at_full(path))
@@ -179,6 +205,26 @@ mod tests {
 
     fn decode(bytes: &[u8]) -> Option<ReadList> {
         ReadList::decode_within(bytes, &|_| true)
+    }
+
+    #[test]
+    fn missing_path_belongs_to_programs_only_if_python_looks_for_it_at_each_start() {
+        let of_python =
+            ["/usr/pyvenv.cfg", "/w/trees/lib", "/w/trees/1f/lib", "/w/lib", "/lib/python311.zip"];
+        let list = |further: &[&str]| {
+            let entry = Entry { access: Access::READ, state: State::Missing, data: None };
+            ReadList(
+                of_python
+                    .iter()
+                    .chain(further)
+                    .map(|path| (path.as_bytes().to_vec(), entry.clone()))
+                    .collect(),
+            )
+        };
+        assert!(list(&[]).is_only_programs());
+        for path in ["/home/ada/lib", "/w/data.csv", "/usr/data.csv"] {
+            assert!(!list(&[path]).is_only_programs(), "{path}");
+        }
     }
 
     proptest! {

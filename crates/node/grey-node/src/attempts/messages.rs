@@ -44,6 +44,10 @@ pub enum WorkerMessage {
     AbortDrain(oneshot::Sender<()>),
     /// Take no more tasks. Return those that have not started, and answer once the leader has them.
     Leave(oneshot::Sender<()>),
+    /// The worker has got SIGCONT, which Slurm sends to all processes of an allocation before SIGTERM.
+    Continued,
+    /// The worker has got SIGTERM, and so may its tasks. `is_final` if they get no time to finish.
+    Terminated { is_final: bool },
     /// Answer once the worker has held no task for this time.
     WhenIdle(Duration, oneshot::Sender<()>),
     /// Ask the cluster to remove the drained worker, and answer once it has agreed.

@@ -236,6 +236,10 @@ pub struct WorkerConfig {
     pub idle_exit: Option<Duration>,
     /// The time after its start at which it ends.
     pub deadline: Option<Duration>,
+    /// The time from the start of its machine to its deadline.
+    pub lifetime: Option<Duration>,
+    /// The file with the present address of its only server.
+    pub server_file: Option<PathBuf>,
     /// Whether it leaves the cluster at its end, and joins as a new worker at its next start.
     pub is_ephemeral: bool,
     /// The level below which it runs no task.
@@ -614,6 +618,8 @@ fn worker(
     let drain_on_term = section.parsed("drain_on_term", duration_ms).map(Duration::from_millis);
     let upload_timeout = section.parsed("upload_timeout", lifetime).unwrap_or(UPLOAD_TIMEOUT);
     let [idle_exit, deadline] = ["idle_exit", "deadline"].map(|key| section.parsed(key, lifetime));
+    let machine_lifetime = section.parsed("lifetime", lifetime);
+    let server_file = section.parsed("server_file", directory);
     let is_ephemeral = section.flag("ephemeral").unwrap_or(false) || idle_exit.or(deadline).is_some();
     let least_isolation = section.parsed("isolation", limits::isolation).unwrap_or(SandboxLevel::None);
     let sorted: Vec<(String, String)> = labels.clone().into_iter().collect();
@@ -651,6 +657,8 @@ fn worker(
         upload_timeout,
         idle_exit,
         deadline,
+        lifetime: machine_lifetime,
+        server_file,
         is_ephemeral,
         least_isolation,
         metrics_listen,

@@ -323,6 +323,20 @@ const WORKER: Table = table("worker", WORKERS, "").rows(&[
     )
     .details("Without it, the worker stays.")
     .flag(flag("deadline", "GREY_DEADLINE", "TIME", Node)),
+    row(
+        "lifetime",
+        r#""4h""#,
+        "The time from the start of the machine to `deadline`. A task that has used it up without a checkpoint fails",
+    )
+    .details("Without it, such a task runs again elsewhere.")
+    .page("operate/autoscale.md")
+    .flag(flag("lifetime", "GREY_LIFETIME", "TIME", Node)),
+    row(
+        "server_file",
+        r#""/home/ada/grey/address""#,
+        "File with HOST:PORT of a single server that can move. The worker follows its changes",
+    )
+    .page("operate/replace-server.md"),
 ]);
 
 const LABELS: Table = table("worker.labels", WORKERS, "Labels for the constraints of tasks.")

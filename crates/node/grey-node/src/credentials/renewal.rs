@@ -80,7 +80,7 @@ impl Renewal {
 
     /// Runs until the node ends. `call` has the cluster's reasons for a renewal.
     pub async fn run(mut self, mut call: watch::Receiver<RenewalCall>, mut first: Option<FirstRenewal>) {
-        let mut look = tokio::time::interval(CHECK_INTERVAL);
+        let mut interval = Duration::ZERO;
         loop {
             // Without a sender of reasons, only the interval triggers a check.
             let told = async {
@@ -89,7 +89,7 @@ impl Renewal {
                 }
             };
             tokio::select! {
-                _ = look.tick() => {}
+                () = crate::rest::pause(core::mem::replace(&mut interval, CHECK_INTERVAL)) => {}
                 () = tokio::time::sleep(FIRST_CHECK_INTERVAL), if first.is_some() => {}
                 () = told => {}
                 Ok(()) = self.link.places.changed() => {}

@@ -57,6 +57,10 @@ impl RemovalCheck {
         let directory = directory.display().to_string();
         loop {
             self.0.notified().await;
+            // Nobody can have removed the only server, and its connection to itself would keep it from resting.
+            if servers.places().iter().all(|place| server > 0 && place.number == server) {
+                continue;
+            }
             let mut answers = Vec::new();
             // This node may not know the leader. The other servers forward the request.
             for place in servers.places() {

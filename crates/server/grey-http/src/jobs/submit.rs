@@ -50,10 +50,11 @@ fn job_request(body: &[u8]) -> Result<(JobFields, Vec<TaskGroup>), Refusal> {
     Ok(listed(parse(body, "the job")?)?)
 }
 
-/// The treatment that a request wants for a task that the local cluster cannot run.
+/// The treatment that a request wants for a task that the cluster cannot run.
 pub(crate) fn unplaceable(headers: &HeaderMap) -> Result<Unplaceable, Refusal> {
     match headers.get(grey_api::UNPLACEABLE_HEADER).map(|value| value.as_bytes()) {
-        None | Some(b"queue") => Ok(Unplaceable::Queue),
+        None => Ok(Unplaceable::Usual),
+        Some(b"queue") => Ok(Unplaceable::Queue),
         Some(b"refuse") => Ok(Unplaceable::Refuse),
         Some(_) => {
             Err(refuse("Grey-Unplaceable", "the header `Grey-Unplaceable` must be `queue` or `refuse`"))

@@ -399,7 +399,9 @@ fn is_told(endpoint: &Endpoint, method: &Method) -> bool {
         Right::ChangeNodes | Right::ChangeTenants | Right::ChangeTokens | Right::EndProcess
     );
     let of_jobs = endpoint.path.ends_with("/exec") || endpoint.path.ends_with("/content");
-    (changes || of_jobs) && !method.is_safe()
+    // An autoscaler reports all the time, and changes nothing by that.
+    let is_report = endpoint.path.ends_with("/demand");
+    (changes || of_jobs) && !method.is_safe() && !is_report
 }
 
 /// Authorizes a request, regardless of the job or task that it names.

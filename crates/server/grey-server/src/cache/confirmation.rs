@@ -4,14 +4,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use grey_core::{
-    Ability, AttemptResult, Content, NoteKind, ReadCheck, Reads, TaskSpec, TimeOrder, UnixUser, Worker,
+    Ability, AttemptResult, Content, Demand, NoteKind, ReadCheck, Reads, TaskSpec, TimeOrder, UnixUser,
+    Worker,
 };
 use grey_machine::reads::{ReadList, Reader};
+use grey_node::attempts::read_list::with_read_list;
+use grey_node::memory;
 use grey_node::spawn::spawn_future;
 use tokio::runtime::Handle;
 
 use crate::confirmations::{Answer, Asker, Question, Questions};
 use crate::node::Node;
+use crate::pools::{Unchecked, pool_of};
 
 /// The time in which a worker hashes all that it may have to. After it, the task runs.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -96,9 +100,29 @@ impl Question {
         let timeout = if is_search { SEARCH_TIMEOUT } else { CHECK_TIMEOUT };
         match tokio::time::timeout(timeout, self.ask_a_worker(node)).await {
             Ok(Answer::NoWorker) | Err(_) if is_search => Answer::Unchanged,
+            Ok(Answer::NoWorker) if self.is_confirmed_by_a_pool(node).await => Answer::Unchanged,
             Ok(answer) => answer,
             Err(_) => Answer::Miss(format!("no worker has checked its reads within {} s", timeout.as_secs())),
         }
+    }
+
+    /// Whether the run has read only programs, and the last worker of a pool that could run the task had the same ones.
+    /// Data changes too often for that.
+    async fn is_confirmed_by_a_pool(&self, node: &Node) -> bool {
+        // A pool's report does not say which paths are closed to a mapped user.
+        if self.reads.are_undeclared || self.spec.options.run_as.is_some() || node.live.pools.is_empty() {
+            return false;
+        }
+        let tenant = self.tenant;
+        let spec = self.spec.clone();
+        let task = node.live.control.read_local(move |replica| Demand::of_new(replica.state(), tenant, spec));
+        let Ok(Some(task)) = task.await else { return false };
+        if !node.live.pools.confirms(&task, &self.reads.list) {
+            return false;
+        }
+        let is_only_programs =
+            with_read_list(&node.stored.blobs, &self.reads.list, |list| list.is_only_programs());
+        memory::within(memory::of_background(), is_only_programs).await.unwrap_or(false)
     }
 
     async fn ask_a_worker(&self, node: &Node) -> Answer {
@@ -108,22 +132,40 @@ impl Question {
             let checks = |worker: &Worker| worker.abilities.has(Ability::ReadCheck);
             let workers = state.workers_for(tenant, &spec);
             let worker = workers.max_by_key(|worker| (checks(worker), worker.node == origin, worker.node))?;
-            Some((checks(worker), reader_on(worker, &spec, state.user_of(tenant)), worker.node))
+            let reader = reader_on(worker, &spec, state.user_of(tenant));
+            Some((checks(worker), reader, worker.node, pool_of(worker).map(str::to_owned)))
         });
         let change = match (best.await.ok().flatten(), &node.workers.executor, &node.workers.remote_logs) {
             (Some((false, ..)), ..) if !is_search(&self.reads) => {
                 Some(Some("its workers are too old to check what that run read".to_owned()))
             }
-            (Some((true, reader, _)), Some(executor), _) => {
+            (Some((true, reader, ..)), Some(executor), _) => {
                 Some(executor.first_change(&node.stored.blobs, &self.reads.list, reader).await)
             }
-            (Some((true, reader, worker)), None, Some(workers)) => {
-                workers.check(&worker, &self.reads.list, &reader).await
+            (Some((true, reader, worker, pool)), None, Some(workers)) => {
+                let change = workers.check(&worker, &self.reads.list, &reader).await;
+                if let (Some(change), Some(pool), false) = (&change, pool, self.reads.are_undeclared) {
+                    node.live.pools.note_check(&pool, &self.reads.list, change.is_none());
+                }
+                change
             }
             _ => None,
         };
         change.map_or(Answer::NoWorker, |change| change.map_or(Answer::Unchanged, Answer::Miss))
     }
+}
+
+/// Has a new worker of a pool compare the pool's report of its programs with its machine, in the background.
+pub fn renew_report(node: Arc<Node>, unchecked: Unchecked) {
+    spawn_future(async move {
+        let Some(workers) = &node.workers.remote_logs else { return };
+        for list in &unchecked.lists {
+            let check = workers.check(&unchecked.node, list, &Reader::Worker);
+            // Without an answer, the lists wait for the next worker.
+            let Ok(Some(change)) = tokio::time::timeout(CHECK_TIMEOUT, check).await else { return };
+            node.live.pools.note_check(&unchecked.pool, list, change.is_none());
+        }
+    });
 }
 
 impl Questions {

@@ -7,6 +7,7 @@ mod last_run;
 mod lookup;
 pub mod summary;
 
+pub use confirmation::renew_report;
 pub use dry_run::dry_run;
 pub use explanation::{Explanation, explanation};
 pub(crate) use lookup::{DueGroup, current_index};

@@ -77,7 +77,12 @@ impl Watch {
 pub async fn cancel_abandoned(node: Weak<Node>) {
     let mut watch = Watch::default();
     loop {
-        tokio::time::sleep(Duration::from_millis(TURN_MS)).await;
+        // The turns measure the time, so none may be left out while a job is watched.
+        if watch.jobs.is_empty() {
+            grey_node::rest::pause(Duration::from_millis(TURN_MS)).await;
+        } else {
+            tokio::time::sleep(Duration::from_millis(TURN_MS)).await;
+        }
         let Some(node) = node.upgrade() else { return };
         let (seen, before) = (node.waiters.take(), core::mem::take(&mut watch));
         if !node.live.leads() {

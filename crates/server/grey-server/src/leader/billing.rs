@@ -18,7 +18,7 @@ const METER_INTERVAL_MS: u64 = 5 * 60_000;
 pub async fn keep_books(node: Weak<Node>) {
     let mut is_settled = false;
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        grey_node::rest::pause(CHECK_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         if !node.live.leads() {
             continue;

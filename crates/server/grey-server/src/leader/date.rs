@@ -48,7 +48,7 @@ pub async fn confirm_time(node: Weak<Node>) {
         drop(node);
         // A new leader and a new feature level need a reading before the next job ends.
         tokio::select! {
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            () = grey_node::rest::pause(CHECK_INTERVAL) => {}
             Ok(()) = membership.changed(), if time.is_none() => {}
             Ok(()) = role.changed() => {}
         }

@@ -214,7 +214,8 @@ pub async fn open_gates(node: Weak<Node>) {
             tokio::select! {
                 () = next_entry, if matches!(turn, Turn::Waiting) => {}
                 () = new_gates.notified() => {}
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = tokio::time::sleep(POLL_INTERVAL), if matches!(turn, Turn::Waiting) => {}
+                () = grey_node::rest::pause(POLL_INTERVAL) => {}
             }
         }
     }

@@ -49,8 +49,9 @@ pub async fn watch_health(node: Weak<Node>) {
         drop(node);
         // A new leader asks at once, so that its status has no gap.
         let elected = async { role.wait_for(|role| role.leads && !led).await.is_ok() };
-        if tokio::time::timeout(CHECK_INTERVAL, elected).await == Ok(false) {
-            return;
+        tokio::select! {
+            is_elected = elected => if !is_elected { return },
+            () = grey_node::rest::pause(CHECK_INTERVAL) => {}
         }
     }
 }

@@ -15,7 +15,7 @@ const PROGRESS_PER_LOAD: u64 = 5;
 /// Adds points until the node ends.
 pub async fn record_over_time(node: Weak<Node>) {
     for turn in 0u64.. {
-        tokio::time::sleep(PROGRESS_INTERVAL).await;
+        grey_node::rest::pause(PROGRESS_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         let at_ms = wall_ms();
         let read = node.live.control.read_local(move |replica| {

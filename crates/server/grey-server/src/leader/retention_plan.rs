@@ -26,6 +26,6 @@ pub async fn apply_retention_plans(node: Weak<Node>) {
             );
         }
         drop(node);
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        grey_node::rest::pause(CHECK_INTERVAL).await;
     }
 }

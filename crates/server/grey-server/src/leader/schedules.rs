@@ -43,7 +43,7 @@ pub async fn run_schedules(node: Weak<Node>) {
             Some(_) => false,
         };
         if !is_more {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            grey_node::rest::pause(POLL_INTERVAL).await;
         }
     }
 }

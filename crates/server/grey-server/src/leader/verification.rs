@@ -37,7 +37,7 @@ pub fn reexecution_name(task: TaskId) -> String {
 pub async fn start_requested(node: Weak<Node>) {
     let mut refused: BTreeMap<TenantId, Instant> = BTreeMap::new();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        grey_node::rest::pause(POLL_INTERVAL).await;
         let Some(node) = node.upgrade() else { return };
         if !node.live.leads() {
             continue;

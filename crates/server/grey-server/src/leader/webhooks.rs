@@ -110,7 +110,7 @@ pub async fn deliver_webhooks(node: Weak<Node>) {
     let mut after = TenantId(0);
     loop {
         tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = grey_node::rest::pause(POLL_INTERVAL) => {}
             Some(sent) = requests.join_next() => results.extend(sent.ok()),
         }
         while let Some(sent) = requests.try_join_next() {

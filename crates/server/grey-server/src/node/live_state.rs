@@ -7,6 +7,7 @@ use grey_node::membership::{MembershipView, Role};
 use tokio::sync::watch;
 
 use crate::control_client::ControlClient;
+use crate::pools::ReportedPools;
 
 /// Reads the state, proposes commands, and knows the place of this server in its cluster.
 pub struct LiveState {
@@ -17,6 +18,7 @@ pub struct LiveState {
     pub server: u64,
     /// Whether this process is the whole cluster.
     pub is_local: bool,
+    pub pools: Arc<ReportedPools>,
 }
 
 impl LiveState {

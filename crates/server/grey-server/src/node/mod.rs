@@ -50,7 +50,6 @@ use crate::remote_logs::RemoteLogs;
 use crate::retention::RetentionState;
 use crate::samples::OverTime;
 use crate::secrets::{Keyring, Vault};
-use crate::threads::machine_pools::ReportedPools;
 use crate::threads::waiters::Waiters;
 use crate::threads::worker_versions::WorkerVersions;
 use crate::threads::{ServerThreads, SnapshotSource};
@@ -156,6 +155,7 @@ impl Node {
             membership: threads.membership.clone(),
             server,
             is_local: local.is_some(),
+            pools: threads.pools.clone(),
         });
         let stored = Arc::new(StoredWork {
             live: live.clone(),
@@ -292,7 +292,6 @@ fn workers(local: Option<&LocalParts>, cluster: Option<&ServerParts<'_>>) -> Wor
         executor: local.map(|local| local.executor.clone()),
         remote_logs: cluster.map(|cluster| cluster.remote_logs.clone()),
         worker_versions: WorkerVersions::default(),
-        machine_pools: ReportedPools::default(),
         capacity: local.map(|local| local.executor.resources()),
         local_worker: refuses_unplaceable.then(OnceLock::new),
     }

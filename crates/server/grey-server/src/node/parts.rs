@@ -23,7 +23,6 @@ use crate::raise_obstacle::RaiseObstacle;
 use crate::remote_logs::RemoteLogs;
 use crate::samples::OverTime;
 use crate::secrets::Keyring;
-use crate::threads::machine_pools::ReportedPools;
 use crate::threads::worker_versions::WorkerVersions;
 use crate::threads::{EndRate, EventLog, Pressure};
 
@@ -106,14 +105,13 @@ pub struct ResultCache {
     pub(crate) new_gates: Arc<Notify>,
 }
 
-/// The ways to workers outside of the log, and the facts that they and the autoscaler report.
+/// The ways to workers outside of the log, and the facts that they report.
 pub struct Workers {
     /// The executor of a local cluster.
     pub executor: Option<Arc<dyn LocalExecutor>>,
     /// The logs of tasks that run on other machines, if there are any.
     pub remote_logs: Option<Arc<RemoteLogs>>,
     pub worker_versions: WorkerVersions,
-    pub machine_pools: ReportedPools,
     /// The capacity of a local cluster's only worker: larger tasks would wait forever. `None` in other clusters, where
     /// a larger worker may join.
     pub capacity: Option<Resources>,

@@ -33,6 +33,7 @@ use grey_node::clock::wall_ms;
 use grey_node::error::NodeError;
 use grey_node::membership::MembershipView;
 use grey_node::random::random;
+use grey_node::rest::is_resting;
 use grey_node::spawn::spawn;
 use grey_proof::Digest;
 use grey_store::{HistoryCollector, Horizons, SegmentFacts};
@@ -74,6 +75,7 @@ const RETRY_COPIES_AFTER: Duration = Duration::from_secs(5);
 const DROPPED_STATES_PAUSE: Duration = Duration::from_secs(10);
 /// How often a waiting collector checks for deleted content.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RESTING_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the collector checks whether the cluster has risen to a level at which it may begin.
 const RAISE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest pause between two attempts to remove deleted content. A backup that is being written delays it.
@@ -249,7 +251,7 @@ impl Collector {
             if left.is_zero() || has_other_servers || self.wiring.blobs.census.due_check().is_some() {
                 return Ok(());
             }
-            self.sleep(left.min(CHECK_INTERVAL))?;
+            self.sleep(left.min(if is_resting() { RESTING_CHECK_INTERVAL } else { CHECK_INTERVAL }))?;
         }
     }
 
@@ -260,7 +262,7 @@ impl Collector {
     /// With other servers, a missing copy of a blob has to be found soon.
     fn pause(&self) -> Duration {
         let pause = scan_interval(&self.wiring.retention.policy());
-        if self.wiring.references.is_among_others { pause.min(COPY_TIMEOUT) } else { pause }
+        if self.wiring.references.is_among_others && !is_resting() { pause.min(COPY_TIMEOUT) } else { pause }
     }
 
     /// A server that joins or was down first fetches the blobs that it lacks.

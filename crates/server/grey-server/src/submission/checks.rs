@@ -89,6 +89,9 @@ pub async fn validate_and_measure(
     }
     let specs = submission.groups.iter().enumerate().map(|(number, group)| (at(number), &group.spec));
     let notes = unplaceable_notes(node, specs.collect(), unplaceable).await?;
+    if unplaceable != Unplaceable::Queue {
+        super::placement::must_fit_a_pool(&node.live, submission, at).await?;
+    }
     // The state checks the timeouts of a rerun, and exempts re-executions.
     if again.is_none() {
         super::placement::check(&node.live, submission, at).await?;

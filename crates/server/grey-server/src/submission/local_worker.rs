@@ -10,13 +10,15 @@ use crate::views::unmet_need;
 /// Each task that cannot run costs a read of the state, so these stand for any further ones.
 const MAX_NOTES: usize = 5;
 
-/// The treatment of a task that the local cluster cannot run.
+/// The treatment of a task that the local cluster cannot run, or that fits no pool of machines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unplaceable {
     /// The task waits, and the answer has a note.
     Queue,
     /// The sender would wait for ever.
     Refuse,
+    /// A local cluster queues it, because a restart with other settings is quick. Pools refuse it.
+    Usual,
 }
 
 /// The notes about the tasks that have to wait, of those with these positions in a request.
@@ -54,7 +56,7 @@ async fn check(
     else {
         return Ok(None);
     };
-    if unplaceable == Unplaceable::Queue {
+    if unplaceable != Unplaceable::Refuse {
         let task =
             if spec.name.is_empty() { "a task".to_owned() } else { format!("the task `{}`", spec.name) };
         return Ok(Some(format!("{task} cannot run on the local cluster, so it waits: {reason}; {hint}")));

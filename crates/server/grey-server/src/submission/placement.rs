@@ -1,9 +1,10 @@
 //! The partitions and the workers that a submission names. A mistyped name would make its task wait for ever.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use grey_api::{ErrorCode, Problem};
-use grey_core::{State, Submit, TenantId, Worker};
+use grey_api::{ErrorCode, Problem, StoredEnvironment};
+use grey_core::{COMMAND_LEVEL, Demand, State, Submit, TenantId, Worker};
 use grey_request::{TaskGroup, named_partition, rejected};
 
 use crate::auth::Submitter;
@@ -38,9 +39,23 @@ pub(super) async fn complete(
     let (membership, mut undefined) = (live.membership(), BTreeMap::new());
     for TaskGroup { request, position, .. } in groups {
         let named = request.constraints.as_ref().and_then(named_partition);
+        let is_build =
+            request.name.as_ref().is_some_and(|name| name.starts_with(StoredEnvironment::BUILD_PREFIX));
+        if named == Some(StoredEnvironment::BUILD_PARTITION) && !is_build {
+            let detail =
+                format!("the partition `{}` only builds environments", StoredEnvironment::BUILD_PARTITION);
+            return Err(Problem::new(ErrorCode::InvalidRequest, detail)
+                .field(format!("tasks[{position}].constraints.partition"))
+                .hint("leave the partition out, or name another one of `grey partition list`"));
+        }
         if let Some(partition) = membership.partitions.iter().find(|one| one.is_meant_by(named)) {
             request.constraints.get_or_insert_default().partition = Some(partition.name.clone());
-            request.timeout_ms.get_or_insert(partition.timeout_ms(submitter.defaults.timeout_ms));
+            let timeout_ms = partition.timeout_ms(submitter.defaults.timeout_ms);
+            // The tenant's default is known to be only a cap.
+            if timeout_ms != submitter.defaults.timeout_ms && submitter.feature_level >= COMMAND_LEVEL {
+                request.cap_time(timeout_ms);
+            }
+            request.timeout_ms.get_or_insert(timeout_ms);
         } else if let Some(name) = request.constraints.as_ref().and_then(|wanted| wanted.partition.clone()) {
             undefined.entry(name).or_insert_with(|| format!("tasks[{position}].constraints.partition"));
         }
@@ -93,4 +108,35 @@ pub(super) async fn check(
         must_know("worker", named, &workers_of(replica.state(), tenant).map(|worker| &*worker.name).collect())
     });
     check.await?
+}
+
+/// Refuses a task that no worker could run, and that fits none of the pools of machines.
+pub(super) async fn must_fit_a_pool(
+    live: &LiveState,
+    submission: &Submit,
+    at: impl Fn(usize) -> usize,
+) -> Result<(), Problem> {
+    if live.pools.is_empty() {
+        return Ok(());
+    }
+    let tenant = submission.tenant;
+    let pools = live.pools.clone();
+    let specs = Vec::from_iter(submission.groups.iter().map(|group| Arc::new(group.spec.clone())));
+    let misfit = live.control.read_local(move |replica| {
+        let state = replica.state();
+        specs.into_iter().enumerate().find_map(|(number, spec)| {
+            let task = Demand::of_new(state, tenant, spec)?;
+            // A worker that is lost or cordoned may take tasks again.
+            let mut suited = state.workers().iter().filter(|(_, worker)| worker.suits(&task.spec));
+            if suited.any(|(id, _)| state.exclusion(*id, task.applicant).is_none()) {
+                return None;
+            }
+            Some((number, pools.misfit(&task)?))
+        })
+    });
+    let Some((number, reason)) = misfit.await? else { return Ok(()) };
+    let field = format!("tasks[{}]", at(number));
+    Err(Problem::new(ErrorCode::OutOfBounds, format!("`{field}` cannot run, because {reason}"))
+        .field(field)
+        .hint("ask for less; a task that is too long can continue from its checkpoints with `--resume`"))
 }

@@ -51,7 +51,7 @@ pub async fn until_diverged(
 ) -> NodeError {
     let mut said = Agreement::Agrees;
     loop {
-        tokio::time::sleep(COMPARE_INTERVAL).await;
+        grey_node::rest::pause(COMPARE_INTERVAL).await;
         let places = servers.places();
         let others =
             places.iter().filter(|place| place.number != own).map(|place| servers.state_hashes(place));

@@ -48,6 +48,6 @@ pub async fn compare_clocks(servers: Servers, own: u64, troubles: Troubles) {
         let nearest_ms = clocks_ms.into_iter().skip(1).min_by_key(|clock_ms| clock_ms.abs_diff(own_ms));
         troubles.set(Condition::ClockSkew, agreed_ms().or(nearest_ms).and_then(skew));
         let is_settled = others.is_empty() || agreed_ms().is_some();
-        tokio::time::sleep(if is_settled { COMPARE_INTERVAL } else { FIRST_COMPARE_INTERVAL }).await;
+        grey_node::rest::pause(if is_settled { COMPARE_INTERVAL } else { FIRST_COMPARE_INTERVAL }).await;
     }
 }

@@ -16,7 +16,7 @@ use grey_node::membership::{MembershipView, Role};
 use grey_node::metrics::Meters;
 use grey_node::spawn::spawn;
 use grey_proof::{BlobReference, VerifyingKey};
-use grey_replica::{Output, Peer, ReplicaError, Server, ServerOutput, TICK_MS, Ticket};
+use grey_replica::{Output, Peer, ReplicaError, Server, ServerOutput, Ticket};
 use tokio::sync::{oneshot, watch};
 
 use super::disk_room::DiskRoom;
@@ -25,12 +25,14 @@ use super::event_log::EventLog;
 use super::peers::Peers;
 use super::pressure::Pressure;
 use super::report_checkers::Checkers;
+use super::rest::Rest;
 use super::turn::{Turn, Turns};
 use crate::audit::attributed_to_cluster;
 use crate::followers;
 use crate::history::applied_retention::{AppliedRetention, RetentionView};
 use crate::messages::{HistoryRequest, LinearizableRead, LogRequest, Message, ProposalOutcome};
 use crate::metrics::{ServerSample, Tally};
+use crate::pools::ReportedPools;
 use crate::samples::RunningSeries;
 
 /// The shortest time between 2 log lines about refused messages.
@@ -55,6 +57,7 @@ pub(crate) struct Wiring {
     pub(crate) snapshots: Option<tokio::sync::mpsc::UnboundedSender<u64>>,
     pub(crate) rate: Arc<EndRate>,
     pub(crate) samples: Arc<RunningSeries>,
+    pub(crate) pools: Arc<ReportedPools>,
     pub(crate) pressure: Arc<Pressure>,
     pub(crate) meters: Arc<Meters>,
     pub(crate) room: Arc<DiskRoom>,
@@ -73,6 +76,7 @@ pub(crate) struct Control {
     wiring: Wiring,
     tally: Tally,
     turns: Turns,
+    rest: Rest,
     replies: BTreeMap<Ticket, Waiting>,
     pending_reads: BTreeMap<Ticket, LinearizableRead>,
     waiters: HashMap<JobId, Vec<(Option<TaskId>, oneshot::Sender<()>)>>,
@@ -91,6 +95,7 @@ impl Control {
             server,
             wiring,
             turns: Turns::default(),
+            rest: Rest::new(),
             replies: BTreeMap::new(),
             pending_reads: BTreeMap::new(),
             waiters: HashMap::new(),
@@ -108,7 +113,12 @@ impl Control {
         self.publish();
         self.act()?;
         loop {
-            let wait = Duration::from_millis(TICK_MS).saturating_sub(self.last_elapse.elapsed());
+            let is_alone = || {
+                let servers = self.wiring.membership.borrow().servers().count();
+                self.wiring.peers.is_some() && servers == 1 && self.server.replica().leads()
+            };
+            let tick = self.rest.tick(self.server.state(), is_alone);
+            let wait = tick.saturating_sub(self.last_elapse.elapsed());
             let wait = if self.server.is_behind() { Duration::ZERO } else { wait };
             let mut next = match messages.recv_timeout(wait) {
                 Ok(message) => Some(message),
@@ -437,6 +447,7 @@ impl Control {
 
     fn applied(&mut self, index: u64, ticket: Option<Ticket>, applied: Applied) -> Result<(), NodeError> {
         let (mut kept, mut events, mut ended) = (Vec::new(), Vec::new(), 0);
+        self.rest.has_applied();
         let is_counted = self.tally.is_due(index, self.server.replica().leads());
         if is_counted {
             self.time(&applied.effects);
@@ -456,6 +467,9 @@ impl Control {
                 }
                 Effect::History(record) => {
                     self.tell_named(&record);
+                    if let HistoryRecord::Report(report) = &record {
+                        self.wiring.pools.note_reads(self.server.state(), report);
+                    }
                     kept.push(Effect::History(record));
                 }
                 Effect::LogGrew { .. } => kept.push(effect),

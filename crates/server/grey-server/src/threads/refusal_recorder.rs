@@ -16,7 +16,7 @@ const LAST_RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Records the counts at intervals, until the node ends.
 pub async fn record_refusals(tally: Weak<RefusalTally>, control: ControlClient) {
     loop {
-        tokio::time::sleep(RECORD_INTERVAL).await;
+        grey_node::rest::pause(RECORD_INTERVAL).await;
         let Some(refusals) = tally.upgrade().map(|tally| tally.take()) else { return };
         record(refusals, &control).await;
     }

@@ -31,6 +31,7 @@ use crate::control_client::ControlClient;
 use crate::history::applied_retention::AppliedRetention;
 use crate::history::records::Records;
 use crate::messages::{HistoryGap, HistoryRequest, Message};
+use crate::pools::ReportedPools;
 use crate::samples::RunningSeries;
 
 const MIB: u64 = 1024 * 1024;
@@ -60,6 +61,7 @@ pub struct ServerThreads {
     pub events: Arc<EventLog>,
     pub rate: Arc<EndRate>,
     pub samples: Arc<RunningSeries>,
+    pub pools: Arc<ReportedPools>,
     pub pressure: Arc<Pressure>,
     pub meters: Arc<Meters>,
     pub ended: Arc<Notify>,
@@ -157,6 +159,7 @@ pub fn start_server_threads(
     let (side_requests, side) = side_thread(storage.side, log_requests.clone(), control.clone(), news)?;
     let (rate, pressure) = (Arc::new(EndRate::new()), Arc::new(Pressure::default()));
     let samples = Arc::new(RunningSeries::default());
+    let pools = Arc::new(ReportedPools::default());
     let wiring = Wiring {
         log: log_requests,
         side: side_requests.clone(),
@@ -171,6 +174,7 @@ pub fn start_server_threads(
         retention: retention.clone(),
         rate: rate.clone(),
         samples: samples.clone(),
+        pools: pools.clone(),
         pressure: pressure.clone(),
         meters: meters.clone(),
         room: room.clone(),
@@ -194,6 +198,7 @@ pub fn start_server_threads(
         events,
         rate,
         samples,
+        pools,
         pressure,
         meters,
         ended,

@@ -27,17 +27,10 @@ pub async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplanation, P
             basis(state, task),
             is_feasible(state, task),
             group.and_then(|group| grey_core::Demand::of_one(state, group)),
-            state.lacking_quota(task).is_none(),
         )
     });
-    let (ahead, basis, feasible, demand, has_quota) = found.await?;
-    let pool = ahead.and(demand).and_then(|demand| node.workers.machine_pools.find(&demand));
-    let reason = match (status.reason, &pool) {
-        (Some(reason), Some((pool, true))) if has_quota => {
-            Some(format!("a worker of the pool `{pool}` is on its way; until then, {reason}"))
-        }
-        (reason, _) => reason,
-    };
+    let (ahead, basis, feasible, demand) = found.await?;
+    let pool = ahead.and(demand).and_then(|demand| node.live.pools.find(&demand));
     let (ahead, estimated) = match (ahead, basis) {
         // The wait depends on when a suitable worker joins.
         (Some(ahead), _) if feasible == Some(false) => (Some(ahead), None),
@@ -59,9 +52,9 @@ pub async fn explanation(node: &Node, task: TaskId) -> Result<TaskExplanation, P
     Ok(TaskExplanation {
         task: status.id,
         state: status.state,
-        reason: stopping.or(reason),
+        reason: stopping.or(status.reason),
         feasible: feasible.filter(|_| ahead.is_some()),
-        pool: pool.map(|(name, _)| name),
+        pool,
         ahead: ahead.map(|(tasks, _)| tasks),
         ahead_is_lower_bound: ahead.is_some_and(|(_, more)| more),
         estimated_wait_ms: estimated.map(|estimated| estimated.wait_ms),

@@ -54,7 +54,7 @@ pub fn of_cluster(node: &Node) -> impl FnOnce(&State, &ClusterStatus) -> HealthS
     servers.extend(node.monitoring.health.others().into_iter().map(|(number, peer)| (number, peer.troubles)));
     let (workers, leads) = (node.monitoring.health.workers.current(Instant::now()), node.live.leads());
     let offsets_ms = grey_node::clock::offsets_ms();
-    let pools = node.workers.machine_pools.failing();
+    let pools = node.live.pools.failing();
     let refusal = node.monitoring.raise_obstacle.refusal(&node.live.membership(), node.live.is_local);
     let blocked = refusal.filter(|problem| problem.code == ErrorCode::Conflict);
     move |state, status| {

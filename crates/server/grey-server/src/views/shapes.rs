@@ -56,5 +56,6 @@ pub fn shape_of_request(
             tenants: tenant_ids(membership, &shape.tenants)?,
             deadline_ms: shape.time_left_ms,
         },
+        ..Shape::default()
     })
 }

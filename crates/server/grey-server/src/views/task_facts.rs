@@ -14,6 +14,7 @@ use super::unfinished::unfinished;
 use super::waiting_reason::{assigned_reason, secrets_reason, unmet_job_reason, waiting_reason};
 use crate::auth::{self, Scope, Visible};
 use crate::node::{LiveState, StoredWork};
+use crate::pools::ReportedPools;
 use crate::problems::unreadable;
 
 /// Tasks that are looked up at once. The control thread does nothing else meanwhile.
@@ -123,7 +124,7 @@ fn disconnected_reason(state: &State, live: &LiveTask, spec: &TaskSpec, wait: Di
 }
 
 /// The facts of a task of a live job.
-fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
+fn live_facts(state: &State, pools: &ReportedPools, task: TaskId) -> Option<TaskFacts> {
     let (first, group) = state.group_of(task)?;
     let job = state.jobs().get(&group.job)?;
     let mut spec = state.spec(first)?.clone();
@@ -140,7 +141,7 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
         let reason = reason_outside_queue(state, leader, first).unwrap_or_else(|| {
             match state.live().get(&leader).map(|live| live.phase) {
                 Some(Phase::Backoff { .. }) => "its next attempt begins after a pause".to_owned(),
-                _ => waiting_reason(state, leader, &spec, job, group.job),
+                _ => waiting_reason(state, pools, leader, &spec, job, group.job),
             }
         });
         Some(after_preemption(state, task, reason))
@@ -153,7 +154,7 @@ fn live_facts(state: &State, task: TaskId) -> Option<TaskFacts> {
                 Phase::Ready | Phase::Backoff { .. } | Phase::InGang => ("pending", waits()),
                 Phase::Assigned { worker } => {
                     let reason = secrets_reason(state, &spec);
-                    ("assigned", reason.or_else(|| assigned_reason(state, task, worker)))
+                    ("assigned", reason.or_else(|| assigned_reason(state, pools, task, worker)))
                 }
                 Phase::Running { .. } => {
                     let reason = disconnected.map(|wait| disconnected_reason(state, live, &spec, wait));
@@ -250,7 +251,8 @@ impl EndedJob {
 
 /// The facts of a task of a live or ended job.
 pub async fn facts(stored: &StoredWork, task: TaskId) -> Result<TaskFacts, Problem> {
-    if let Some(facts) = stored.live.control.find_live(move |state| live_facts(state, task)).await? {
+    let pools = stored.live.pools.clone();
+    if let Some(facts) = stored.live.control.find_live(move |state| live_facts(state, &pools, task)).await? {
         return Ok(facts);
     }
     let found = stored.records.job_of(task).map_err(|error| unreadable(&error))?;
@@ -273,6 +275,7 @@ pub async fn facts_of_ended(
     let (mut found, mut others) = (Vec::new(), Vec::new());
     for part in tasks.chunks(TASKS_READ) {
         let (part, scope) = (part.to_vec(), scope.clone());
+        let pools = stored.live.pools.clone();
         let read = stored.live.control.read_with_history(move |state| {
             let (mut ended, mut others) = (Vec::new(), Vec::new());
             for task in part {
@@ -286,7 +289,7 @@ pub async fn facts_of_ended(
                 let live = state.live().get(&task);
                 let is_held = live.is_some_and(|live| !matches!(live.phase, Phase::Stopping { .. }));
                 if !is_held && !state.is_unassigned(group, task) && ended.len() < limit {
-                    ended.extend(live_facts(state, task));
+                    ended.extend(live_facts(state, &pools, task));
                 }
             }
             Ok((ended, others))
@@ -340,9 +343,10 @@ pub(crate) async fn unfinished_of_job(
     limit: usize,
     wanted: &'static str,
 ) -> Result<(Vec<TaskFacts>, Option<TaskId>), Problem> {
+    let pools = live.pools.clone();
     let found = live.control.find_live(move |state| {
         let (tasks, next) = unfinished(state, state.jobs().get(&job)?, from, limit, Some(wanted));
-        Some((tasks.into_iter().filter_map(|task| live_facts(state, task)).collect(), next))
+        Some((tasks.into_iter().filter_map(|task| live_facts(state, &pools, task)).collect(), next))
     });
     Ok(found.await?.unwrap_or_default())
 }
@@ -355,9 +359,10 @@ pub async fn facts_of_tasks(
 ) -> Result<Vec<TaskFacts>, Problem> {
     let tasks = Arc::new(tasks);
     let wanted = tasks.clone();
+    let pools = stored.live.pools.clone();
     let live = stored.live.control.find_live(move |state| {
         let is_live = state.jobs().contains_key(&job);
-        is_live.then(|| wanted.iter().filter_map(|task| live_facts(state, *task)).collect::<Vec<_>>())
+        is_live.then(|| wanted.iter().filter_map(|task| live_facts(state, &pools, *task)).collect::<Vec<_>>())
     });
     if let Some(found) = live.await? {
         return Ok(found);
@@ -375,12 +380,13 @@ pub async fn facts_of_live(
     scope: Visible,
     wanted: Option<&'static str>,
 ) -> Result<(Vec<TaskFacts>, Option<TaskId>), Problem> {
+    let pools = live.pools.clone();
     live.control
         .read_with_history(move |state| {
             let mut found = Vec::new();
             for job in state.jobs().values().filter(|job| scope.has(job.info.tenant)) {
                 let (tasks, next) = unfinished(state, job, from, limit - found.len(), wanted);
-                found.extend(tasks.into_iter().filter_map(|task| live_facts(state, task)));
+                found.extend(tasks.into_iter().filter_map(|task| live_facts(state, &pools, task)));
                 if next.is_some() {
                     return (found, next);
                 }
@@ -396,6 +402,7 @@ pub async fn facts_of_running(
     tasks: Vec<TaskId>,
     limit: usize,
 ) -> Result<Vec<TaskFacts>, Problem> {
+    let pools = live_state.pools.clone();
     live_state
         .control
         .read_with_history(move |state| {
@@ -403,7 +410,12 @@ pub async fn facts_of_running(
                 state.live().get(task).is_some_and(|live| matches!(live.phase, Phase::Running { .. }))
                     && state.disconnected(*task).is_none()
             };
-            tasks.into_iter().filter(runs).take(limit).filter_map(|task| live_facts(state, task)).collect()
+            tasks
+                .into_iter()
+                .filter(runs)
+                .take(limit)
+                .filter_map(|task| live_facts(state, &pools, task))
+                .collect()
         })
         .await
 }

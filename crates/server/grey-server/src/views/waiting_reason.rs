@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use grey_core::{
-    Ability, Exclusion, InputRole, Job, JobId, JobWait, NetworkObstacle, Presence, Resources, SandboxLevel,
-    State, TaskId, TaskMount, TaskMounts, TaskSpec, Worker, WorkerHealth, WorkerId, amount, has_mount,
+    Ability, Demand, Exclusion, InputRole, Job, JobId, JobWait, NetworkObstacle, Presence, Resources,
+    SandboxLevel, State, TaskId, TaskMount, TaskMounts, TaskSpec, Worker, WorkerHealth, WorkerId, amount,
+    has_mount,
 };
 use grey_machine::restrictions::Restrictions;
 use grey_node::attempts::room_wait::is_waiting_for_room;
 
 use super::{placement, quota};
 use crate::node::StoredWork;
+use crate::pools::ReportedPools;
 
 /// A worker keeps the shim of its earlier version, and so its abilities, while that shim holds tasks.
 const UPGRADE: &str =
@@ -25,7 +27,13 @@ pub(crate) fn secrets_reason(state: &State, spec: &TaskSpec) -> Option<String> {
 }
 
 /// Why a task waits at the gate of its job, if it does.
-fn gate_reason(state: &State, task: TaskId, spec: &TaskSpec, job: JobId) -> Option<String> {
+fn gate_reason(
+    state: &State,
+    pools: &ReportedPools,
+    task: TaskId,
+    spec: &TaskSpec,
+    job: JobId,
+) -> Option<String> {
     let gate = state.gates().get(&job)?;
     if gate.unresolved.contains(task) {
         return Some(match state.workers_for(state.jobs().get(&job)?.info.tenant, spec).next() {
@@ -33,7 +41,13 @@ fn gate_reason(state: &State, task: TaskId, spec: &TaskSpec, job: JobId) -> Opti
             None if spec.options.run_as.is_some() && suited(state, spec).next().is_none() => {
                 no_room_reason(state, spec)
             }
-            None => "it waits for its lookup in the cache, which needs a worker that could run it".to_owned(),
+            None => {
+                let of_pools = pool_reason(state, pools, task, spec).map(|reason| format!("; {reason}"));
+                format!(
+                    "it waits for its lookup in the cache, which needs a worker that could run it{}",
+                    of_pools.unwrap_or_default()
+                )
+            }
         });
     }
     let (_, stage) = state.flow(job).filter(|_| gate.waiting.contains(task))?.stage_of(task)?;
@@ -47,7 +61,14 @@ fn gate_reason(state: &State, task: TaskId, spec: &TaskSpec, job: JobId) -> Opti
 }
 
 /// The reason why a task waits.
-pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: &Job, id: JobId) -> String {
+pub(crate) fn waiting_reason(
+    state: &State,
+    pools: &ReportedPools,
+    task: TaskId,
+    spec: &TaskSpec,
+    job: &Job,
+    id: JobId,
+) -> String {
     if let Some(wait) = state.job_wait(id) {
         return earlier_jobs_reason(state, id, wait);
     }
@@ -72,7 +93,7 @@ pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
             return reason;
         }
     }
-    if let Some(reason) = gate_reason(state, task, spec, id) {
+    if let Some(reason) = gate_reason(state, pools, task, spec, id) {
         return reason;
     }
     let limit = state.flow(id).and_then(|flow| flow.parallel);
@@ -82,9 +103,30 @@ pub(crate) fn waiting_reason(state: &State, task: TaskId, spec: &TaskSpec, job: 
     if state.group_of(task).is_some_and(|(_, group)| state.has_parked(group.job)) {
         return "another task of its job waits for room on the servers, or for the bucket".to_owned();
     }
-    if let Some(reason) = secrets_reason(state, spec).or_else(|| exclusion_reason(state, task, spec)) {
+    if let Some(reason) = secrets_reason(state, spec) {
         return reason;
     }
+    let of_workers =
+        || exclusion_reason(state, task, spec).unwrap_or_else(|| room_reason(state, task, spec, job));
+    match pool_reason(state, pools, task, spec) {
+        Some(of_pools) if suited(state, spec).next().is_none() => of_pools,
+        Some(of_pools) => format!("{of_pools}; until then, {}", of_workers()),
+        None => of_workers(),
+    }
+}
+
+/// The things that autoscalers do for a task, unless it waits for a quota, which no machine would give it.
+fn pool_reason(state: &State, pools: &ReportedPools, task: TaskId, spec: &TaskSpec) -> Option<String> {
+    if pools.is_empty() || state.lacking_quota(task).is_some() {
+        return None;
+    }
+    let demand = Demand::of_one(state, state.group_of(task)?.0)?;
+    let has_workers = suited(state, spec).any(|(id, _)| state.exclusion(*id, demand.applicant).is_none());
+    pools.waiting_reason(&demand, has_workers)
+}
+
+/// The reason for a task that only lacks room, on a worker or in a quota.
+fn room_reason(state: &State, task: TaskId, spec: &TaskSpec, job: &Job) -> String {
     // A task that no worker takes waits for a worker first.
     let is_feasible =
         state.workers().values().any(|worker| worker.suits(spec)) && closed_reason(state, spec).is_none();
@@ -149,7 +191,12 @@ fn closure_words(worker: &Worker) -> (&'static str, &'static str) {
 }
 
 /// Why an assigned task has not started, if its worker is the reason.
-pub(crate) fn assigned_reason(state: &State, task: TaskId, worker: WorkerId) -> Option<String> {
+pub(crate) fn assigned_reason(
+    state: &State,
+    pools: &ReportedPools,
+    task: TaskId,
+    worker: WorkerId,
+) -> Option<String> {
     let row = state.workers().get(&worker)?;
     if row.slots == 0 {
         return Some(format!("worker {} {}", row.name, closure_words(row).1));
@@ -162,7 +209,12 @@ pub(crate) fn assigned_reason(state: &State, task: TaskId, worker: WorkerId) -> 
         return has_inputs.then(|| format!("worker {} prepares its inputs", row.name));
     }
     let running = state.running_on(worker);
-    Some(format!("it is next on worker {}, where {running} task(s) run and leave no room", row.name))
+    let next = format!("it is next on worker {}, where {running} task(s) run and leave no room", row.name);
+    let demand = Demand::of_one(state, state.group_of(task)?.0)?;
+    Some(match pools.waiting_reason(&demand, true) {
+        Some(of_pools) => format!("{of_pools}; until then, {next}"),
+        None => next,
+    })
 }
 
 fn suited<'a>(state: &'a State, spec: &TaskSpec) -> impl Iterator<Item = (&'a WorkerId, &'a Worker)> {

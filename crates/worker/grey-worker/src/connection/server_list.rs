@@ -1,13 +1,18 @@
 //! A worker's list of the servers. It must be current when the leader fails, because any server may lead next.
 
 use std::convert::Infallible;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use grey_node::clock::{set_agreed, uptime_ms};
+use grey_node::config::HostPort;
 use grey_node::membership::ServerPlace;
 use grey_node::node_client::Dialler;
+use grey_node::spawn::spawn_blocking;
 use grey_wire::{NodePlaneClient, ServersReply, ServersRequest};
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -17,6 +22,7 @@ const FIND_INTERVAL: Duration = Duration::from_secs(5);
 /// How often a worker asks the leader for the servers.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_ADDRESS_BYTES: u64 = 1_024;
 
 /// Replaces the list with that of an answer. Returns false if the answer has no servers.
 pub(crate) fn adopt(answer: ServersReply, places: &watch::Sender<Vec<ServerPlace>>) -> bool {
@@ -75,6 +81,27 @@ pub async fn find_servers(
             );
         }
         tokio::time::sleep(FIND_INTERVAL).await;
+    }
+}
+
+/// The address in a worker's `server_file`, unless that cannot be read now.
+pub fn listed_server(file: &Path) -> Option<HostPort> {
+    let mut text = String::new();
+    File::open(file).ok()?.take(MAX_ADDRESS_BYTES).read_to_string(&mut text).ok()?;
+    text.trim().parse().ok()
+}
+
+/// Follows the only server to the address that a file has.
+pub async fn follow_server_file(file: PathBuf, dialler: Dialler, places: watch::Sender<Vec<ServerPlace>>) {
+    while !places.is_closed() {
+        tokio::time::sleep(FIND_INTERVAL).await;
+        let file = file.clone();
+        let Ok(Some(listed)) = spawn_blocking(move || listed_server(&file)).await else { continue };
+        let address = listed.to_string();
+        if places.borrow().iter().all(|place| place.address != address) {
+            // The next turn asks again.
+            drop(ask_configured(&address, &dialler, &places).await);
+        }
     }
 }
 

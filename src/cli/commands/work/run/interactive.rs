@@ -46,7 +46,7 @@ pub fn adapt(task: &mut TaskRequest, linger_ms: Option<u64>) -> Result<(), Error
     // A project's defaults may ask for these. Another attempt would only show a new prompt, without the files.
     (task.cache, task.retries) = (None, Some(RetriesRequest { failure: 0, infrastructure: 0 }));
     (task.channel, task.keep_on_cancel) = (true, true);
-    task.timeout_ms.get_or_insert(DEFAULT_TIMEOUT_MS);
+    task.cap_time(DEFAULT_TIMEOUT_MS);
     task.env.extend(linger_ms.map(|linger_ms| (LINGER_VARIABLE.to_owned(), linger_ms.to_string())));
     if task.command.is_empty() {
         task.name.get_or_insert_with(|| "shell".to_owned());

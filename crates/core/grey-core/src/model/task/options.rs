@@ -288,6 +288,8 @@ task_options! {
         cancellations: Arc<[Cancellation]> = 91, since LAB_LEVEL;
         /// The way in which a client has made the job. The cluster does not read it. Only the first group has it.
         description: Arc<str> = 120, since COMMAND_LEVEL;
+        /// The time that the task is expected to need, in place of its timeout, in milliseconds. 0 if it is unknown.
+        expected_ms: u64 = 121, since COMMAND_LEVEL;
     }
 }
 

@@ -322,6 +322,7 @@ impl Tour {
             options.output_directories = Some(());
             options.keep_all = Some(());
             options.description = Some("{}".into());
+            options.expected_ms = Some(0);
             options.environment_layers = Some(vec![blob(30, 100)]);
             options.environment_parts = Some(1_000);
         });

@@ -3,12 +3,13 @@
 use grey_core::{
     Abilities, Ability, Answer, Command, CreateWorkerToken, Effect, EnrolFounder, ForgetNode, JoinTokenRow,
     NodeRole, NodeStanding, Rejection, SetNodeStanding, SetTenantOwners, Shape, Submit, TaskId, TenantId,
-    TermsFields, TokenRole, WorkerId, WorkerTerms, WorkerTokenRow, demand, limits, machines_for, plan, steal,
+    TermsFields, TokenRole, WorkerId, WorkerTerms, WorkerTokenRow, demand, limits, plan, steal,
 };
 use grey_proof::{Certificate, Digest, Role, SigningKey, tier_with_owner};
 
 use super::{Cluster, HOUR_MS, MINUTE_MS, SECOND_MS, task, with};
 use crate::identity::{NOW, admit, assert_rows_are_all, token};
+use crate::support::machines_for;
 use crate::support::{announcement, new_node, submit};
 
 fn certificate(owner: Option<&str>) -> Vec<u8> {

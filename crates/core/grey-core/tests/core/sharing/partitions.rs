@@ -2,11 +2,12 @@
 
 use grey_core::{
     ChangeTimeout, DeletePartition, JobId, Partition, PlacementRules, SetPartition, Shape, Target, WorkerSet,
-    demand, machines_for,
+    demand,
 };
 
 use super::placement::{churn_until_it_runs, join, labels};
 use super::*;
+use crate::support::machines_for;
 
 fn of_rack(name: &str, rack: &str) -> Partition {
     let workers = Some(WorkerSet { any_labels: vec![labels(&[("rack", rack)])], ..WorkerSet::default() });

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use grey_core::{Epoch, Placement, PlacementRules, Plan, Shape, WorkerSet, demand, machines_for};
+use grey_core::{Epoch, Placement, PlacementRules, Plan, Shape, WorkerSet, demand};
 use proptest::prelude::*;
 
 use super::*;
+use crate::support::machines_for;
 
 pub(super) fn labels(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()

@@ -261,3 +261,14 @@ pub fn data_version(
     };
     grey_core::AddData { tenant, name: name.to_owned(), content, blobs: blobs.to_vec(), other_bytes: 0 }
 }
+
+/// The number of machines that each pool needs, if it has none yet.
+pub fn machines_for(demand: &[grey_core::Demand], pools: &[(grey_core::Shape, u32)]) -> Vec<usize> {
+    let offer = |(shape, available): &(grey_core::Shape, u32)| grey_core::PoolOffer {
+        shape: shape.clone(),
+        machines: Vec::new(),
+        available: *available,
+    };
+    let plans = grey_core::plan_machines(demand, &Vec::from_iter(pools.iter().map(offer)));
+    plans.iter().map(grey_core::PoolPlan::machines).collect()
+}

@@ -133,7 +133,7 @@ pub struct DemandList {
 pub struct MachinePool {
     /// Its name, which explanations of waiting tasks show.
     pub name: String,
-    /// The resources and labels of each worker that it starts.
+    /// The resources and labels of the largest worker that it starts.
     pub shape: WorkerShape,
     /// The owner of its workers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -145,6 +145,29 @@ pub struct MachinePool {
     /// Why its machines fail, if they do. The cluster's health shows the first 1,000 characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    /// Whether it starts machines only for tasks with devices.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub devices_only: bool,
+    /// Its machines that are idle or starting. Waiting tasks fill them before new ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<PoolMachine>,
+}
+
+/// A machine of a pool that is idle or starting.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PoolMachine {
+    /// The resources and labels of its worker.
+    pub shape: WorkerShape,
+    /// Whether its worker has yet to join.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub starting: bool,
+    /// Whether it is needed only while a task with devices waits.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub devices_only: bool,
+    /// The progress of its start, such as the state of its job in Slurm. Waiting tasks show the first 1,000 characters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<String>,
 }
 
 /// The pools of an autoscaler. Earlier ones get the waiting tasks first.
@@ -153,6 +176,9 @@ pub struct MachinePool {
 pub struct MachinePools {
     /// At most 64 pools, with at most 10,000 available machines together.
     pub pools: Vec<MachinePool>,
+    /// Whether the pools may have been corrected, so that their earlier workers say nothing about the next ones.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub changed: bool,
 }
 
 /// The machines that the waiting tasks would fill.
@@ -160,4 +186,16 @@ pub struct MachinePools {
 pub struct MachinesWanted {
     /// Their number for each pool of the request, in its order.
     pub machines: Vec<u32>,
+    /// The details for each pool of the request, in its order.
+    #[serde(default)]
+    pub plans: Vec<PoolPlan>,
+}
+
+/// The machines of a pool that the waiting tasks need.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PoolPlan {
+    /// For each of the pool's `machines`, whether a waiting task would use it.
+    pub needed: Vec<bool>,
+    /// For each further machine, the resources that its tasks would use.
+    pub new: Vec<WorkerShape>,
 }

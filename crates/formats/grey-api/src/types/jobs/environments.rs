@@ -28,6 +28,8 @@ pub struct StoredEnvironment {
 impl StoredEnvironment {
     /// The beginning of the name of a job that builds a layer. Pruning deletes the files of such jobs.
     pub const BUILD_PREFIX: &str = "environment: ";
+    /// If a cluster has a partition of this name, all environments are built there, and nothing else runs there.
+    pub const BUILD_PARTITION: &str = "grey-builds";
 }
 
 /// Environments of a tenant.

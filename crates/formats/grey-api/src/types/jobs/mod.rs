@@ -165,6 +165,15 @@ impl TaskRequest {
         self.absent_files.clear();
         self.output_directories = false;
         self.commit = None;
+        self.expected_ms = None;
+    }
+
+    /// Gives it a timeout unless it has one. Such a timeout is only a cap, and says nothing about its duration.
+    pub fn cap_time(&mut self, timeout_ms: u64) {
+        if self.timeout_ms.is_none() {
+            self.timeout_ms = Some(timeout_ms);
+            self.expected_ms.get_or_insert(0);
+        }
     }
 }
 
@@ -324,6 +333,11 @@ pub struct TaskRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 2_592_000_000_i64)]
     pub disconnect_ms: Option<u64>,
+    /// The time that it is expected to need until an attempt of its job has finished, in milliseconds; 0 if that is
+    /// unknown. A worker that shuts down sooner does not take it. When left out, the `timeout_ms` of the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(maximum = 2_592_000_000_i64)]
+    pub expected_ms: Option<u64>,
     /// The most that an attempt may write, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 1_099_511_627_776_i64)]

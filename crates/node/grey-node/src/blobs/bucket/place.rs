@@ -55,10 +55,14 @@ pub fn check_place(
 
 /// Returns an error when a server without a bucket learns that another one has one. It would store content where no
 /// other server looks for it.
-pub async fn until_another_has_a_bucket(servers: Servers, own: Option<&Location>) -> NodeError {
+pub async fn until_another_has_a_bucket(
+    servers: Servers,
+    own_number: u64,
+    own: Option<&Location>,
+) -> NodeError {
     let mut has_told = false;
     loop {
-        for place in servers.places() {
+        for place in servers.others(Some(own_number)) {
             let Ok(other) = servers.membership(&place).await.map(|answer| answer.content_store) else {
                 continue;
             };
@@ -76,6 +80,6 @@ pub async fn until_another_has_a_bucket(servers: Servers, own: Option<&Location>
                 Some(_) => {}
             }
         }
-        tokio::time::sleep(COMPARE_INTERVAL).await;
+        crate::rest::pause(COMPARE_INTERVAL).await;
     }
 }
