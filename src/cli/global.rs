@@ -53,11 +53,12 @@ impl Global {
         Target::of(&self.said()?, start)
     }
 
-    /// Like [`Global::target`], but renews the keys of a cluster that this machine has set up, if it is time.
+    /// Like [`Global::target`], but renews the keys of a cluster that this machine has set up, if it is time. Its
+    /// clients also open the tunnel of such a cluster again.
     pub fn renewed_target(&self, reporter: &dyn grey_client::Reporter) -> Result<Target, Error> {
+        grey_client::connection::tunnels::reconnect_with(grey_deploy::reconnect);
         let target = self.target()?;
-        let has_changed =
-            target.context().is_some_and(|name| grey_deploy::keys::renew_if_due(name, reporter));
+        let has_changed = target.context().is_some_and(|name| grey_deploy::renew_if_due(name, reporter));
         if has_changed { self.target() } else { Ok(target) }
     }
 

@@ -46,7 +46,11 @@ pub fn main() -> ExitCode {
     if let Some(status) = commands::work::slurm::run_if_named(&words) {
         return ExitCode::from(status);
     }
-    let host = grey_sidecar::Host { start: start::start, renew_keys: grey_deploy::keys::renew_if_due };
+    let host = grey_sidecar::Host {
+        start: start::start,
+        renew_keys: grey_deploy::renew_if_due,
+        reconnect: grey_deploy::reconnect,
+    };
     if let Some(status) = grey_sidecar::run_if_requested(&words, host) {
         return status;
     }

@@ -84,3 +84,15 @@ fn new_user_gets_from_bare_hosts_to_a_verified_study() {
         run("day.py", &results("day"), &[]);
     }
 }
+
+#[test]
+fn researcher_uses_the_slurm_of_a_university_from_a_laptop() {
+    if conda_program("uv", "0.12", "uv").is_some() {
+        run("login_node.py", &results("login_node"), &[]);
+    }
+}
+
+#[test]
+fn former_servers_stay_down_after_a_recovery() {
+    run("over_ssh.py", &results("recovered"), &["recovered".into()]);
+}

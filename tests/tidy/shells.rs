@@ -8,9 +8,9 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 26] = [
-    // The operator's commands for machines.
-    "crates/hosting/grey-autoscale/src/provider.rs",
+const START_PROCESSES: [&str; 28] = [
+    // The operator's commands for machines, and Slurm's.
+    "crates/hosting/grey-autoscale/src/command.rs",
     // The credential helper of the user's Docker.
     "crates/client/grey-client/src/files/registry/credentials.rs",
     // The user's browser, and `getent` with a number.
@@ -21,7 +21,10 @@ const START_PROCESSES: [&str; 26] = [
     "crates/hosting/grey-deploy/src/host/mod.rs",
     "crates/hosting/grey-deploy/src/host/service.rs",
     // `ssh`, with fixed scripts and a checked name.
-    "crates/hosting/grey-deploy/src/ssh.rs",
+    "crates/hosting/grey-deploy/src/ssh/master.rs",
+    "crates/hosting/grey-deploy/src/ssh/mod.rs",
+    // This binary in a login shell, with a fixed script.
+    "crates/hosting/grey-deploy/src/host/login_node/mod.rs",
     // The activation scripts of the user's installed conda environment.
     "crates/client/grey-environment/src/local/activation.rs",
     // Python with fixed scripts, and `ldd`, inside of a build task.

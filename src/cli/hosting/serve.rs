@@ -138,6 +138,7 @@ pub fn server(arguments: &ServerArguments, data_dir: Option<&Path>) -> Result<u8
     let config = arguments.config(data_dir)?;
     log_as(&config.log);
     make_directory(&config.data_dir)?;
+    grey_deploy::attend_login_node(&config.data_dir, config.listen.port())?;
     let outcome = run_server(
         &config,
         super::content::access(&config)?,

@@ -37,6 +37,7 @@ mkdir -m 1777 probes
 cp -a etc/. /run/etc
 mount -t overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/etc-work none /etc
 mount --bind home /home
+[ ! -d /home/scratch ] || mount -t tmpfs -o size=1g none /home/scratch
 ip link add switch type bridge
 ip link set switch up
 while read -r address name; do
@@ -108,6 +109,11 @@ class Site:
     devices: dict[str, int] = field(default_factory=dict)
     # Only Slurm has them.
     reservations: list[str] = field(default_factory=list)
+    nodes_without_gpus: list[str] = field(default_factory=list)
+    # Hosts that are neither the login host nor nodes.
+    further_hosts: list[str] = field(default_factory=list)
+    # Whether all hosts share the small file system /home/scratch.
+    has_scratch: bool = False
 
     def features_of(self, node: str) -> list[str]:
         return [name for name, nodes in self.features.items() if node in nodes]
@@ -176,7 +182,10 @@ class Hosts:
         self.write("etc/passwd", passwd)
         self.write("etc/group", group)
         self.write("etc/shadow", "".join(f"{name}:*:19000::::::\n" for name in ["root", *USERS]), 0o600)
-        addresses = "".join(f"10.77.0.{10 + at} {name}\n" for at, name in enumerate(["login", *site.nodes]))
+        if site.has_scratch:
+            (self.directory / "home/scratch").mkdir()
+        names = ["login", *site.nodes, *site.further_hosts]
+        addresses = "".join(f"10.77.0.{10 + at} {name}\n" for at, name in enumerate(names))
         self.write("etc/hosts", f"127.0.0.1 localhost\n{addresses}")
         self.write("etc/nsswitch.conf", "passwd: files\ngroup: files\nshadow: files\nhosts: files\n")
         self.write("etc/gshadow", "", 0o600)

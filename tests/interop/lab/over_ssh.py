@@ -266,6 +266,26 @@ def troubles(hosts: Hosts) -> None:
     root.says("grey cluster up --config empty.toml n1 n2; grey run true; grey doctor")
 
 
+def recovered(hosts: Hosts) -> None:
+    """After a recovery on one server, the former ones must not start on their old data."""
+    root = Person(hosts, "root")
+    root.says("groupadd render")
+    root.changes("--servers 3 n1 n2 n3")
+    worker = "/proc/$(cat /var/lib/grey-cluster/n1/worker.pid)/status"
+    root.says(f"grep ^Groups {worker} | grep -w $(getent group render | cut -d: -f3)", host="n1")
+    for host in ["n1", "n2", "n3"]:
+        root.says("kill -9 $(cat /var/lib/grey-cluster/*/server.pid /var/lib/grey-cluster/*/worker.pid)", host=host)
+    data = "/var/lib/grey-cluster/n3/server"
+    root.says(f"setpriv --reuid=grey --regid=grey --init-groups /usr/local/bin/grey cluster recover --yes --data-dir {data}", host="n3")
+    log = "/var/lib/grey-cluster/n1/server.log"
+    before = root.says(f"cat {log}", host="n1")
+    root.changes()
+    assert root.nodes() == ["n1", "n1-server", "n2", "n2-server", "n3", "n3-server"]
+    # Each start keeps one earlier log.
+    assert root.says(f"cat {log}.1", host="n1") == before
+    root.says("grey run true")
+
+
 def old_keys(hosts: Hosts) -> None:
     ada = Person(hosts, "ada")
 
@@ -341,7 +361,7 @@ def lab(hosts: Hosts) -> None:
 
 def main() -> None:
     binary, directory, name = sys.argv[1:]
-    scenarios = [as_root, as_user, restore_as_root, restore_as_user, troubles, old_keys, lab]
+    scenarios = [as_root, as_user, restore_as_root, restore_as_user, troubles, recovered, old_keys, lab]
     scenarios += [strangers_as_root, strangers_as_user]
     scenario = {one.__name__: one for one in scenarios}[name]
     shutil.rmtree(directory, ignore_errors=True)

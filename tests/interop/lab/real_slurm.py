@@ -34,7 +34,9 @@ def start(hosts: Hosts, site: Site) -> None:
     text += f"DefMemPerCPU={site.default_memory_mib}\n" if site.default_memory_mib else ""
     for node in site.nodes:
         text += f"NodeName={node} Sockets=1 CoresPerSocket={site.cpus} ThreadsPerCore=1 RealMemory={site.memory_mib}"
-        text += f" Gres=gpu:{site.gpu_type}:{site.gpus}" + "".join(f",{kind}:{n}" for kind, n in site.devices.items())
+        if node not in site.nodes_without_gpus:
+            text += f" Gres=gpu:{site.gpu_type}:{site.gpus}"
+            text += "".join(f",{kind}:{n}" for kind, n in site.devices.items())
         text += f" Features={','.join(site.features_of(node))}\n" if site.features_of(node) else "\n"
     for at, (name, partition) in enumerate(site.partitions.items()):
         text += f"PartitionName={name} Nodes={','.join(partition.get('nodes', site.nodes))}"
@@ -42,7 +44,8 @@ def start(hosts: Hosts, site: Site) -> None:
     hosts.write("slurm/slurm.conf", text)
     # Slurm uses no cgroups here, but its plugin for version 2 does not load without systemd.
     hosts.write("slurm/cgroup.conf", "CgroupPlugin=cgroup/v1\n")
-    gpus = f"Name=gpu Type={site.gpu_type} File=/run/gpu[0-{site.gpus - 1}] Flags=nvidia_gpu_env\n"
+    with_gpus = ",".join(node for node in site.nodes if node not in site.nodes_without_gpus)
+    gpus = f"NodeName={with_gpus} Name=gpu Type={site.gpu_type} File=/run/gpu[0-{site.gpus - 1}] Flags=nvidia_gpu_env\n"
     hosts.write("slurm/gres.conf", gpus + "".join(f"Name={kind} Count={n}\n" for kind, n in site.devices.items()))
     devices = f"for n in $(seq 0 {site.gpus - 1}); do mknod /run/gpu$n c 1 3; done"
     hosts.run("root", "sh", "-ec", f"cp -r slurm /etc; {devices}")

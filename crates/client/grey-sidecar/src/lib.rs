@@ -18,6 +18,7 @@ use std::process::ExitCode;
 
 use grey_client::Reporter;
 use grey_client::connection::session::Starter;
+use grey_client::connection::tunnels::{Reconnect, reconnect_with};
 use grey_client::error::{Error, USAGE};
 
 const COMMAND: &str = "@client";
@@ -30,6 +31,7 @@ pub struct Host {
     pub start: Starter,
     /// Renews the keys of a context if it is time, and returns whether it has tried.
     pub renew_keys: fn(&str, &dyn Reporter) -> bool,
+    pub reconnect: Reconnect,
 }
 
 /// Runs `grey @client PROTOCOL step`, or `grey @client PROTOCOL serve|serve-on-loopback DIRECTORY`. Returns `None` for any
@@ -39,6 +41,7 @@ pub fn run_if_requested(words: &[OsString], host: Host) -> Option<ExitCode> {
     if command != COMMAND {
         return None;
     }
+    reconnect_with(host.reconnect);
     let ended = match rest {
         [protocol, mode] if protocol == PROTOCOL && mode == "step" => steps::run(host),
         [protocol, mode, directory] if protocol == PROTOCOL => {

@@ -4,8 +4,12 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use elf::ElfStream;
+use elf::endian::AnyEndian;
 use grey_client::error::Error;
 use grey_proof::Digest;
+
+use crate::ssh::Machine;
 
 /// The numbers of machines in an ELF header, with the names that `uname -m` has for them.
 const MACHINES: [(u16, &str); 5] =
@@ -15,6 +19,26 @@ pub(crate) struct Binary {
     pub(crate) path: PathBuf,
     pub(crate) architecture: &'static str,
     pub(crate) digest: Digest,
+    /// The oldest GNU C library with which it starts, unless it is static.
+    glibc: Option<Version>,
+}
+
+/// The first 2 numbers of a version.
+type Version = (u32, u32);
+
+fn version_in(text: &str) -> Option<Version> {
+    let mut numbers = text.split('.').map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
+/// `None` also for a damaged file, which then fails on the host.
+fn needed_glibc(path: &Path) -> Option<Version> {
+    let mut elf = ElfStream::<AnyEndian, _>::open_stream(File::open(path).ok()?).ok()?;
+    let symbols = elf.dynamic_symbol_table().ok()??.0.len();
+    let versions = elf.symbol_version_table().ok()??;
+    let needs = (0..symbols).filter_map(|symbol| versions.get_requirement(symbol).ok()?);
+    let needs = needs.filter(|need| need.flags & elf::abi::VER_FLG_WEAK == 0);
+    needs.filter_map(|need| version_in(need.name.strip_prefix("GLIBC_")?)).max()
 }
 
 fn architecture(header: &[u8; 20]) -> Option<&'static str> {
@@ -35,7 +59,28 @@ impl Binary {
             path: path.to_owned(),
             architecture,
             digest: grey_inputs::digest_of_file(path).map_err(unreadable)?,
+            glibc: needed_glibc(path),
         })
+    }
+
+    /// The first binary that runs on a machine, or the reason why none does.
+    pub(crate) fn choose<'a>(all: &'a [Binary], machine: &Machine) -> Result<&'a Binary, Error> {
+        let present = machine.glibc.as_deref().and_then(version_in);
+        let mut suited = all.iter().filter(|binary| binary.architecture == machine.architecture);
+        if let Some(binary) = suited.clone().find(|binary| present.is_none() || binary.glibc <= present) {
+            return Ok(binary);
+        }
+        let architecture = grey_client::harmless(&machine.architecture);
+        let Some(((major, minor), (its_major, its_minor))) =
+            suited.find_map(|binary| binary.glibc).zip(present)
+        else {
+            return Err(Error::failed(format!("it needs a binary for Linux on {architecture}"))
+                .hint("name one with --binary"));
+        };
+        let message = format!("it has glibc {its_major}.{its_minor}, and this binary needs {major}.{minor}");
+        Err(Error::failed(message).hint(format!(
+            "name the static binary for Linux on {architecture} with --binary; docs/start/install.md says where it is"
+        )))
     }
 
     /// The given binaries, followed by this one if it can run nodes.
@@ -47,5 +92,30 @@ impl Binary {
             )?);
         }
         Ok(all)
+    }
+}
+
+#[cfg(all(test, target_os = "linux", target_env = "gnu", not(target_feature = "crt-static")))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn binary_is_chosen_by_the_cpu_and_the_c_library_of_the_host() {
+        let dynamic = Binary::at(&std::env::current_exe().unwrap()).unwrap();
+        assert!(dynamic.glibc > Some((2, 17)), "{:?}", dynamic.glibc);
+        let machine = |architecture: &str, glibc: &str| Machine {
+            architecture: architecture.to_owned(),
+            glibc: Some(glibc.to_owned()),
+            ..Machine::default()
+        };
+        let (old, new) = (machine(dynamic.architecture, "2.17"), machine(dynamic.architecture, "2.100"));
+        let without_library = Binary { path: "static".into(), glibc: None, ..dynamic };
+        let all = [dynamic, without_library];
+        let chosen =
+            |all, machine| Binary::choose(all, machine).map(|one| &one.path).map_err(|error| error.message);
+        assert_eq!((chosen(&all, &new), chosen(&all, &old)), (Ok(&all[0].path), Ok(&all[1].path)));
+        assert!(chosen(&all[..1], &old).unwrap_err().contains("it has glibc 2.17, and this binary needs 2."));
+        let other = machine("s390x", "2.100");
+        assert!(chosen(&all, &other).unwrap_err().contains("for Linux on s390x"));
     }
 }

@@ -9,15 +9,18 @@ use grey_client::system::block_on;
 use grey_client::{NoticeKind, Progress, Reporter};
 
 use crate::keys::Access;
+use crate::login_node::{self, Link};
 use crate::protocol::{Action, Inspection, Role};
 use crate::record::{Host, Record};
 use crate::secrets_keys;
-use crate::ssh::Ssh;
 use crate::up::{ANSWER_TIMEOUT, POLL_INTERVAL, report};
 
 fn stop(record: &Record, host: &Host, deletes_data: bool) -> Result<(), Error> {
-    let Some(site) = host.site(&record.name) else { return Ok(()) };
-    let ssh = Ssh::to(&host.destination, host.options.uses_sudo)?;
+    let Some(site) = record.site(host) else { return Ok(()) };
+    let ssh = record.ssh_to(host)?;
+    if site.is_login_node {
+        Link { ssh: &ssh, site: &site }.take_over(None, &|_| {})?;
+    }
     // Backups need these keys. A directory that is too damaged to tell them can be deleted all the same.
     if deletes_data
         && host.is_server
@@ -25,12 +28,14 @@ fn stop(record: &Record, host: &Host, deletes_data: bool) -> Result<(), Error> {
     {
         secrets_keys::keep(&Record::directory(&record.name)?, &found.secrets_keys)?;
     }
-    ssh.ask(&site.binary, &site, Action::Stop { deletes_data })
+    ssh.ask::<()>(&site.binary, &site, Action::Stop { deletes_data })?;
+    login_node::close_tunnel(record, &ssh);
+    Ok(())
 }
 
 async fn nodes_of(client: &Client, record: &Record, host: &Host) -> Result<Vec<NodeStatus>, Error> {
     let mut nodes = client.call(calls::list_nodes()).await?.nodes;
-    let Some(site) = host.site(&record.name) else { return Ok(Vec::new()) };
+    let Some(site) = record.site(host) else { return Ok(Vec::new()) };
     nodes.retain(|node| {
         Role::ALL.iter().any(|role| node.role == role.name() && node.name == site.node_name(*role))
     });
@@ -133,8 +138,14 @@ pub fn down(
     Record::read(&name)?.ok_or_else(unknown)?;
     let lock = Record::lock(&name)?;
     let mut record = Record::read(&name)?.ok_or_else(unknown)?;
-    if !hosts.is_empty() {
+    // A cluster on Slurm has only the host that the user can name.
+    let names_all = record.login_node.is_some() && hosts.iter().all(|name| record.host(name).is_ok());
+    if !hosts.is_empty() && !names_all {
         return remove_hosts(&mut record, hosts, deletes_data, reporter);
+    }
+    if record.login_node.is_some() && record.renew_at_ms.is_some() {
+        // Tasks may be running although the tunnel or the server is down. A failure shows again below.
+        drop(login_node::bring_back(&mut record, &|text| reporter.note(text)));
     }
     must_be_idle(&record)?;
     let mut failed = Vec::new();
@@ -151,6 +162,10 @@ pub fn down(
         }
         record.renew_at_ms = None;
         record.write()?;
+    }
+    // The server on a login node that was not reached may still run, and submit jobs.
+    if record.login_node.is_some() && !failed.is_empty() {
+        return Ok(failed);
     }
     if record.context().is_ok_and(|context| context.is_some()) {
         let _lock = Contexts::lock()?;

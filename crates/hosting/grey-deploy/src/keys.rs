@@ -1,30 +1,25 @@
 //! The work of the root key, which stays on this machine: it certifies issuing keys, and makes operators' tokens.
 
 use std::path::Path;
-use std::time::Duration;
 
 use grey_api::{
     Client, ClientError, ClusterStatus, ErrorCode, IssuingKeyAsked, IssuingKeyCertified, IssuingKeyStatus,
     RootLoginRequest, TlsFault, Trust, calls,
 };
+use grey_client::Reporter;
 use grey_client::clock::wall_ms;
 use grey_client::connection::contexts::write_private;
 use grey_client::error::Error;
-use grey_client::system::block_on;
-use grey_client::{NoticeKind, Reporter};
 use grey_proof::{Digest, SigningKey, VerifyingKey};
 use grey_trust::{TrustError, certify_issuer, from_pem, pem, request_from_pem};
 
 use crate::record::Record;
 
-const HOUR_MS: u64 = 3_600_000;
-const DAY_MS: u64 = 24 * HOUR_MS;
+const DAY_MS: u64 = 24 * 3_600_000;
 const TOKEN_MS: u64 = 365 * DAY_MS;
 /// Each is renewed after half of its time, which leaves room for a long holiday.
 const TOKEN_MARGIN_MS: u64 = TOKEN_MS / 2;
 const KEY_MARGIN_MS: u64 = 45 * DAY_MS;
-/// The longest delay of a command by a renewal.
-const RENEWAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a key is asked for, if the leader changes each time before it is certified.
 const MAX_ROUNDS: u32 = 3;
 /// A certificate that is named by mistake fits too, and so gets the better message.
@@ -174,32 +169,4 @@ impl Access {
         record.write()?;
         Ok(status)
     }
-}
-
-/// Renews the keys of the cluster behind a context, if this machine has set it up and it is time. Returns whether it has
-/// tried. No command fails because of this.
-pub fn renew_if_due(context: &str, reporter: &dyn Reporter) -> bool {
-    let due = || {
-        Record::read(context)
-            .ok()?
-            .filter(|record| record.renew_at_ms.is_some_and(|at_ms| at_ms <= wall_ms()))
-    };
-    let Some(_lock) = due().and_then(|_| Record::lock(context).ok()) else { return false };
-    let Some(mut record) = due() else { return false };
-    // A cluster that is away must not delay every command.
-    record.renew_at_ms = Some(wall_ms() + HOUR_MS);
-    let renewed = block_on(async {
-        record.write()?;
-        let mut access = Access::of(&record)?;
-        let renewal = tokio::time::timeout(RENEWAL_TIMEOUT, access.renew(&mut record, false, reporter));
-        renewal.await.map_err(|_| Error::failed("the servers did not answer"))?
-    });
-    if let Err(error) = renewed {
-        let text = format!(
-            "warning: the keys of `{context}` were not renewed: {}; `grey cluster up` repairs that",
-            error.message
-        );
-        reporter.notify(NoticeKind::Failure, &text);
-    }
-    true
 }

@@ -4,13 +4,14 @@ use std::fs::File;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use grey_autoscale::site::SiteWish;
 use grey_client::connection::contexts::{self, Context, Contexts, check_name, write_private};
 use grey_client::error::Error;
 use grey_client::system::create_private_directory;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::{NodeSpec, Role, Site};
-use crate::ssh::Machine;
+use crate::ssh::{Forward, Machine, Ssh};
 
 const DEFAULT_NAME: &str = "cluster";
 const DEFAULT_PORT: u16 = 7654;
@@ -32,6 +33,70 @@ pub struct HostOptions {
     pub is_for_all_users: bool,
 }
 
+/// The place where environments are built.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Builds {
+    /// On compute nodes if they reach the package index, and otherwise on the login node.
+    #[default]
+    Auto,
+    Login,
+    Compute,
+}
+
+/// The choices for a cluster on Slurm. Each stays until it is made again.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlurmOptions {
+    pub site: SiteWish,
+    pub max_allocations: Option<u32>,
+    pub idle_ms: Option<u64>,
+    pub builds: Option<Builds>,
+    /// The directory of compute nodes below which workers keep their files.
+    pub work_dir: Option<String>,
+}
+
+/// The facts of a cluster whose only host is a login node of Slurm.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct LoginNode {
+    pub(crate) options: SlurmOptions,
+    /// The port of the server, if the user has chosen it.
+    pub(crate) port: Option<u16>,
+    /// The address that the user has given, with the host that the login had led to. Another host has another one.
+    pub(crate) address: Option<[String; 2]>,
+    pub(crate) tunnel: Option<Forward>,
+    pub(crate) builds_here: bool,
+    /// Whether a task has run in an allocation since the last change of the pools.
+    pub(crate) is_checked: bool,
+}
+
+impl SlurmOptions {
+    fn add(&mut self, given: &SlurmOptions) {
+        let SlurmOptions {
+            site: SiteWish { account, partitions, time_ms, options },
+            max_allocations,
+            idle_ms,
+            builds,
+            work_dir,
+        } = given.clone();
+        // An empty value takes an earlier choice back.
+        for (kept, mut list) in [(&mut self.site.partitions, partitions), (&mut self.site.options, options)] {
+            if !list.is_empty() {
+                list.retain(|word| !word.is_empty());
+                *kept = list;
+            }
+        }
+        for (kept, text) in [(&mut self.site.account, account), (&mut self.work_dir, work_dir)] {
+            *kept = text.or(kept.take()).filter(|text| !text.is_empty());
+        }
+        self.site.time_ms = time_ms.or(self.site.time_ms);
+        self.max_allocations = max_allocations.or(self.max_allocations);
+        self.idle_ms = idle_ms.or(self.idle_ms);
+        self.builds = builds.or(self.builds);
+    }
+}
+
 /// The arguments of `grey cluster up`.
 #[derive(Debug, Default)]
 pub struct Wish {
@@ -46,6 +111,11 @@ pub struct Wish {
     pub binaries: Vec<PathBuf>,
     pub options: HostOptions,
     pub restore: Option<RestoreWish>,
+    /// Whether the host is a login node of Slurm.
+    pub uses_slurm: bool,
+    pub slurm: SlurmOptions,
+    /// The login node on which the server ran last, if the user declares it off.
+    pub off: Option<String>,
 }
 
 /// The backup from which the first host brings the cluster back.
@@ -89,6 +159,7 @@ pub(crate) struct Record {
     /// The options of commands for all hosts. New hosts begin with them, and its configuration lies below each host's own.
     pub(crate) common: HostOptions,
     pub(crate) hosts: Vec<Host>,
+    pub(crate) login_node: Option<LoginNode>,
 }
 
 /// The name of a host's worker: its destination without the user and the domain.
@@ -131,14 +202,22 @@ impl Host {
         let binary = if machine.is_root { SYSTEM_BINARY.to_owned() } else { format!("{directory}/grey") };
         self.places.get_or_insert([directory, binary]);
     }
-
-    pub(crate) fn site(&self, cluster: &str) -> Option<Site> {
-        let [directory, binary] = self.places.clone()?;
-        Some(Site { cluster: cluster.to_owned(), host: self.name.clone(), directory, binary })
-    }
 }
 
 impl Record {
+    pub(crate) fn site(&self, host: &Host) -> Option<Site> {
+        let [directory, binary] = host.places.clone()?;
+        let is_login_node = self.login_node.is_some();
+        Some(Site { cluster: self.name.clone(), host: host.name.clone(), directory, binary, is_login_node })
+    }
+
+    pub(crate) fn ssh_to(&self, host: &Host) -> Result<Ssh, Error> {
+        match self.login_node {
+            Some(_) => Ssh::to_login_node(&host.destination, &self.name),
+            None => Ssh::to(&host.destination, host.options.uses_sudo),
+        }
+    }
+
     pub(crate) fn directory(name: &str) -> Result<PathBuf, Error> {
         Ok(contexts::file()?.with_file_name("clusters").join(name))
     }
@@ -203,10 +282,7 @@ impl Record {
 
     /// Keeps other commands from changing the cluster while the returned file is open.
     pub(crate) fn lock(name: &str) -> Result<File, Error> {
-        let directory = Record::directory(name)?;
-        let open =
-            || create_private_directory(&directory).and_then(|()| File::create(directory.join("lock")));
-        let file = open().map_err(|error| Error::io("write", directory.display(), &error))?;
+        let file = Record::lock_file(name)?;
         match file.try_lock() {
             Err(std::fs::TryLockError::WouldBlock) => {
                 Err(Error::failed(format!("another command is changing the cluster `{name}`")))
@@ -216,9 +292,61 @@ impl Record {
         }
     }
 
+    /// Like [`Record::lock`], but it waits for another command.
+    pub(crate) fn wait_for_lock(name: &str) -> Result<File, Error> {
+        let file = Record::lock_file(name)?;
+        // Some file systems have no locks.
+        drop(file.lock());
+        Ok(file)
+    }
+
+    fn lock_file(name: &str) -> Result<File, Error> {
+        let directory = Record::directory(name)?;
+        let opened = create_private_directory(&directory).and_then(|()| File::create(directory.join("lock")));
+        opened.map_err(|error| Error::io("write", directory.display(), &error))
+    }
+
+    /// Adds the options of a command that concern Slurm, and refuses those that do not go with the kind of the cluster.
+    fn add_slurm(&mut self, wish: &Wish) -> Result<(), Error> {
+        if self.login_node.is_none() && wish.uses_slurm && self.hosts.is_empty() {
+            self.login_node = Some(LoginNode::default());
+        }
+        let Some(login_node) = &mut self.login_node else {
+            if wish.uses_slurm {
+                let error = Error::usage(format!("your cluster `{}` does not run on Slurm", self.name));
+                return Err(error.hint("choose another name with --name"));
+            } else if wish.slurm != SlurmOptions::default() || wish.off.is_some() {
+                return Err(Error::usage("these options are for a cluster on Slurm").hint("add --slurm"));
+            }
+            return Ok(());
+        };
+        let HostOptions { uses_sudo, has_root_worker, is_for_all_users, .. } = wish.options;
+        if uses_sudo
+            || has_root_worker
+            || is_for_all_users
+            || wish.servers > Some(1)
+            || !wish.without_worker.is_empty()
+        {
+            let error = Error::usage("a cluster on Slurm has 1 server and no other node, and runs as you");
+            return Err(
+                error.hint("leave out --sudo, --root-workers, --all-users, --servers and --no-worker")
+            );
+        }
+        let new_hosts = wish.hosts.iter().filter(|name| !self.hosts.iter().any(|host| host.is_called(name)));
+        if self.hosts.len() + new_hosts.count() != 1 {
+            return Err(Error::usage(format!("the cluster `{}` needs exactly 1 login node", self.name)).hint(
+                "write `grey cluster up LOGIN --slurm`, and give a further cluster another name with --name",
+            ));
+        }
+        login_node.options.add(&wish.slurm);
+        login_node.port = wish.port.or(login_node.port);
+        Ok(())
+    }
+
     /// Adds the hosts and the options of a command.
     pub(crate) fn add(&mut self, wish: &Wish) -> Result<(), Error> {
-        if self.ca.is_some() && wish.port.is_some_and(|port| port != self.port) {
+        self.add_slurm(wish)?;
+        if self.ca.is_some() && self.login_node.is_none() && wish.port.is_some_and(|port| port != self.port) {
             return Err(
                 Error::usage(format!("the servers keep their port, {}", self.port)).hint("leave out --port")
             );
@@ -239,7 +367,7 @@ impl Record {
                 self.hosts.push(Host {
                     destination: destination.clone(),
                     name,
-                    is_worker: true,
+                    is_worker: self.login_node.is_none(),
                     options,
                     ..Host::default()
                 });
@@ -331,6 +459,11 @@ impl Record {
     }
 
     pub(crate) fn urls(&self) -> Vec<String> {
+        if let Some(login_node) = &self.login_node {
+            return Vec::from_iter(
+                login_node.tunnel.iter().map(|tunnel| format!("https://127.0.0.1:{}", tunnel.port)),
+            );
+        }
         self.servers().filter_map(|host| Some(format!("https://{}", self.endpoint(host)?))).collect()
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClientError, JoinTokenRequest, NodeStatus, calls};
+use grey_autoscale::site::SitePool;
 use grey_client::error::Error;
 use grey_client::system::block_on;
 use grey_client::{NoticeKind, Progress, Reporter};
@@ -17,7 +18,7 @@ use crate::protocol::{Action, Change, Identity, Inspection, Role, Site, Started}
 use crate::record::{Host, Record, Wish};
 use crate::restore::Restore;
 use crate::secrets_keys;
-use crate::ssh::Ssh;
+use crate::ssh::{Ssh, is_attended};
 
 /// After a new issuing key, a node may need a minute for its certificate.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
@@ -26,6 +27,10 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(3_600);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A cluster that takes longer to answer counts as stopped.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time for which a server that has just started may try to get a majority before the next one is started.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
+/// A server that only waits writes less than this during [`READY_TIMEOUT`].
+const MIN_PROGRESS_BYTES: u64 = 1 << 20;
 const JOIN_TOKEN_MS: u64 = 3_600_000;
 const RESTORE_HINT: &str = "`grey cluster up --restore BACKUP HOST` brings the cluster back on any host";
 
@@ -37,6 +42,9 @@ pub struct Summary {
     pub nodes: Vec<NodeSummary>,
     /// The hosts that are not as they should be.
     pub failed: Vec<String>,
+    /// The pools of a cluster on Slurm.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pools: Vec<SitePool>,
 }
 
 #[derive(Debug, Serialize)]
@@ -46,13 +54,16 @@ pub struct NodeSummary {
     pub name: String,
     pub change: Change,
     pub systemd: bool,
+    /// The name of its unit of systemd.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
 }
 
 /// A host that has answered.
 pub(crate) struct Reached<'a> {
     pub(crate) ssh: Ssh,
     pub(crate) site: Site,
-    /// The binary that it should have, unless there is none for its architecture.
+    /// The binary that it should have, unless none runs there.
     wanted: Option<&'a Binary>,
     /// The digest of the one that it has.
     present: Option<Digest>,
@@ -65,10 +76,10 @@ pub(crate) struct Run<'a> {
     /// The identity of the cluster, once it has a root key.
     cluster: Option<Digest>,
     /// The key of secrets for servers that have none.
-    secrets_key: Option<Digest>,
+    pub(crate) secrets_key: Option<Digest>,
     pub(crate) reporter: &'a dyn Reporter,
     pub(crate) reached: BTreeMap<String, Reached<'a>>,
-    summary: Summary,
+    pub(crate) summary: Summary,
     /// The servers that did not start. They are at fault only if the cluster has not removed them.
     exited: Vec<(Host, Error)>,
     /// After a fault, a further restart could cost the majority, or spread a broken binary.
@@ -82,7 +93,7 @@ pub(crate) fn report(reporter: &dyn Reporter, host: &str, error: &Error) {
 }
 
 /// Repeats a check until it passes, which may move the deadline. After that, it returns the last objection.
-async fn until<T>(check: impl AsyncFn(&Cell<Instant>) -> Result<T, Error>) -> Result<T, Error> {
+pub(crate) async fn until<T>(check: impl AsyncFn(&Cell<Instant>) -> Result<T, Error>) -> Result<T, Error> {
     let deadline = Cell::new(Instant::now() + READY_TIMEOUT);
     loop {
         match check(&deadline).await {
@@ -138,7 +149,7 @@ impl Reached<'_> {
         Ok(())
     }
 
-    fn identity(&self, role: Role) -> Option<&Identity> {
+    pub(crate) fn identity(&self, role: Role) -> Option<&Identity> {
         self.nodes.iter().find(|node| node.role == role)
     }
 
@@ -170,7 +181,7 @@ impl Reached<'_> {
     }
 
     /// Adds the end of a node's log to an error.
-    fn with_log(&self, role: Role, error: Error) -> Error {
+    pub(crate) fn with_log(&self, role: Role, error: Error) -> Error {
         let log: Vec<String> = self.ask(Action::Log(role)).unwrap_or_default();
         let lines =
             String::from_iter(log.iter().map(|line| format!("\n    {}", grey_client::harmless(line))));
@@ -186,15 +197,20 @@ impl<'a> Run<'a> {
         self.may_restart &= !host.is_server && !ran_before;
     }
 
-    fn reach(
+    pub(crate) fn reach(
         &mut self,
         host: &mut Host,
         binaries: &'a [Binary],
         machines: &mut BTreeMap<String, String>,
     ) -> Result<(), Error> {
-        let ssh = Ssh::to(&host.destination, host.options.uses_sudo)?;
-        let machine =
-            self.reporter.during_blocking(&format!("connecting to {}", host.name), || ssh.probe())?;
+        let ssh = self.record.ssh_to(host)?;
+        let machine = if is_attended() {
+            // A line of progress would overwrite a prompt.
+            self.reporter.note(&format!("connecting to {}", host.name));
+            ssh.probe()?
+        } else {
+            self.reporter.during_blocking(&format!("connecting to {}", host.name), || ssh.probe())?
+        };
         if machine.system != "Linux" {
             return Err(Error::failed(format!(
                 "it runs {}, and nodes need Linux",
@@ -205,23 +221,25 @@ impl<'a> Run<'a> {
         } else if !machine.is_root && (host.options.has_root_worker || host.options.is_for_all_users) {
             return Err(Error::failed("--root-workers and --all-users need root")
                 .hint("log in as root, or add --sudo"));
+        } else if machine.is_root && self.record.login_node.is_some() {
+            return Err(
+                Error::failed("with --slurm, the jobs would run as root").hint("log in as an ordinary user")
+            );
         }
         let mut settled = host.clone();
         settled.settle(&self.record.name, &machine);
         settled.address.get_or_insert_with(|| ssh.host_name().to_owned());
-        let site = settled.site(&self.record.name).ok_or_else(|| Error::failed("it has no directory"))?;
-        let wanted = binaries.iter().find(|binary| binary.architecture == machine.architecture);
+        let site = self.record.site(&settled).ok_or_else(|| Error::failed("it has no directory"))?;
         // A host without a working binary gets one.
         let found = ssh.ask::<Inspection>(&site.binary, &site, Action::Inspect).ok();
-        if wanted.is_none() {
-            let architecture = grey_client::harmless(&machine.architecture);
-            if found.is_none() {
-                let error = Error::failed(format!("it needs a binary for Linux on {architecture}"));
-                return Err(error.hint("name one with --binary"));
+        let wanted = match Binary::choose(binaries, &machine) {
+            Ok(binary) => Some(binary),
+            Err(error) if found.is_none() => return Err(error),
+            Err(error) => {
+                self.reporter.note(&format!("{} keeps its binary, because {}", host.name, error.message));
+                None
             }
-            self.reporter
-                .note(&format!("{} keeps its binary, because no --binary is for {architecture}", host.name));
-        }
+        };
         let mut reached =
             Reached { ssh, site, wanted, present: None, nodes: Vec::new(), secrets_keys: BTreeSet::new() };
         match found {
@@ -273,7 +291,7 @@ impl<'a> Run<'a> {
 
     /// Saves the keys of secrets that the servers have shown. A cluster without one gets its first from this machine, so
     /// that there is a copy before there is a secret.
-    fn keep_secrets_keys(&mut self) -> Result<(), Error> {
+    pub(crate) fn keep_secrets_keys(&mut self) -> Result<(), Error> {
         let directory = Record::directory(&self.record.name)?;
         let shown = self.reached.values().flat_map(|reached| reached.secrets_keys.iter().copied());
         if secrets_keys::keep(&directory, &shown.collect())? {
@@ -292,7 +310,7 @@ impl<'a> Run<'a> {
     }
 
     /// The error for a cluster of which no server could be started.
-    fn without_server(&self) -> Error {
+    pub(crate) fn without_server(&self) -> Error {
         let mut message = "no server of the cluster runs".to_owned();
         for host in self.record.servers() {
             let reached = self.reached.get(&host.name);
@@ -314,11 +332,11 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Founds the cluster, or starts those of its servers that are down, so that there is a majority to ask.
-    fn wake_servers(&mut self) -> Result<(), Error> {
-        let servers = Vec::from_iter(self.record.servers().cloned());
+    /// Founds the cluster, unless that was done.
+    pub(crate) fn found(&mut self) -> Result<(), Error> {
+        let first = self.record.servers().next().cloned();
         if self.record.ca.is_none()
-            && let Some(first) = servers.first()
+            && let Some(first) = &first
             && let Some(reached) = self.reached.get_mut(&first.name)
             // With an earlier key, a founding would make an empty cluster under the old identity.
             && (!self.record.has_earlier_key || reached.identity(Role::Server).is_some())
@@ -339,14 +357,47 @@ impl<'a> Run<'a> {
                 folder.display()
             ));
         }
+        Ok(())
+    }
+
+    /// The members of the cluster, if a majority of its servers runs.
+    fn members(&self) -> Option<Vec<NodeStatus>> {
+        let access = Access::of(&self.record).ok().filter(|access| access.token.is_some())?;
+        let listed = block_on(async {
+            let client = access.client(&self.record.urls())?;
+            let asking = async {
+                client.outlast_restarts();
+                client.call(calls::list_nodes()).await
+            };
+            Ok(tokio::time::timeout(MEMBERS_TIMEOUT, asking).await)
+        });
+        Some(listed.ok()?.ok()?.ok()?.nodes)
+    }
+
+    /// Starts those servers that are down, so that there is a majority to ask. Servers that the cluster has removed stay
+    /// down: together they could elect a leader on their old data.
+    fn wake_servers(&mut self) -> Result<(), Error> {
+        let mut servers = Vec::from_iter(self.record.servers().cloned());
+        // After `grey cluster recover`, one server knows that the others are gone, and is a majority by itself.
+        let known_servers =
+            |host: &Host| Some(self.reached.get(&host.name)?.identity(Role::Server)?.known_servers);
+        servers.sort_by_key(known_servers);
+        let mut members = None;
         // One that SSH does not reach may still run.
-        let mut is_awake = servers.iter().any(|host| host.places.is_some() && self.is_unreached(host));
+        let mut is_awake = servers.iter().any(|host| host.places.is_some() && self.is_unreached(host))
+            || (servers.len() > 1 && answering_server(&self.record)?.is_some());
         for host in &servers {
             let Some(reached) =
                 self.reached.get(&host.name).filter(|reached| reached.identity(Role::Server).is_some())
             else {
                 continue;
             };
+            if is_awake && members.is_none() {
+                members = self.members();
+            }
+            if members.as_ref().is_some_and(|members| self.is_removed_server(host, members)) {
+                continue;
+            }
             let node = self.record.spec(host, Role::Server);
             let start =
                 Action::Start { node, join_token: None, may_restart: false, secrets_key: self.secrets_key };
@@ -375,11 +426,13 @@ impl<'a> Run<'a> {
         self.record.renew_at_ms.is_some() && !self.reached.contains_key(&host.name)
     }
 
-    fn note(&mut self, host: &Host, role: Role, started: &Started) {
-        let Some(name) = host.site(&self.record.name).map(|site| site.node_name(role)) else { return };
+    pub(crate) fn note(&mut self, host: &Host, role: Role, started: &Started) {
+        let Some(name) = self.record.site(host).map(|site| site.node_name(role)) else { return };
         let nodes = &mut self.summary.nodes;
         match nodes.iter_mut().find(|node| node.name == name) {
             Some(_) if started.change == Change::Unchanged => {}
+            // A server on a login node can restart with new pools just after its start.
+            Some(node) if node.change == Change::Started && self.record.login_node.is_some() => {}
             Some(node) => node.change = started.change,
             None => nodes.push(NodeSummary {
                 host: host.destination.clone(),
@@ -387,6 +440,7 @@ impl<'a> Run<'a> {
                 name,
                 change: started.change,
                 systemd: started.has_systemd,
+                unit: started.unit.clone(),
             }),
         }
     }
@@ -418,6 +472,7 @@ impl<'a> Run<'a> {
         let node = self.record.spec(host, role);
         let own_url = [format!("https://{}", node.endpoint)];
         let secrets_key = if role == Role::Server { self.secrets_key } else { None };
+        let is_new_server = role == Role::Server && join_token.is_some();
         let mut started: Started =
             reached.ask(Action::Start { node, join_token, may_restart: self.may_restart, secrets_key })?;
         if !is_current {
@@ -444,7 +499,20 @@ impl<'a> Run<'a> {
             }
             Ok(())
         };
-        let ready = self.reporter.during(&format!("waiting for {name}"), until(is_ready)).await;
+        // Before the files, a new server copies the state. The cluster cannot tell how far that is.
+        let measure =
+            || if is_new_server { reached.ask::<u64>(Action::Measure(role)).unwrap_or(0) } else { 0 };
+        let mut size_bytes = measure();
+        let ready = loop {
+            let ready = self.reporter.during(&format!("waiting for {name}"), until(&is_ready)).await;
+            let before_bytes = size_bytes;
+            if ready.is_err() {
+                size_bytes = measure();
+            }
+            if size_bytes < before_bytes + MIN_PROGRESS_BYTES {
+                break ready;
+            }
+        };
         ready.map_err(|error| reached.with_log(role, error))?;
         self.note(host, role, &started);
         Ok(())
@@ -509,9 +577,41 @@ impl<'a> Run<'a> {
                 self.fail(host, &error);
             }
         }
+        self.compare_with(&client.call(calls::list_nodes()).await?.nodes);
         self.advise();
         // A host that had an earlier version shows its keys only now.
         self.keep_secrets_keys()
+    }
+
+    /// Fails the hosts whose nodes the summary lists, and the cluster lacks. One can have left since it was ready.
+    fn compare_with(&mut self, members: &[NodeStatus]) {
+        let is_member = |node: &NodeSummary| {
+            let mut named =
+                members.iter().filter(|member| member.name == node.name && member.role == node.role);
+            named.any(|member| {
+                member.standing != "leaving" && member.replication.as_ref().is_none_or(|copy| copy.votes)
+            })
+        };
+        let missing = Vec::from_iter(self.summary.nodes.extract_if(.., |node| !is_member(node)));
+        for node in missing {
+            if !self.summary.failed.contains(&node.host) {
+                let error = Error::failed(format!("its {} is not a member of the cluster", node.role));
+                report(self.reporter, &node.host, &error.hint("run this again, so that it joins anew"));
+                self.summary.failed.push(node.host);
+            }
+        }
+        let listed = Vec::from_iter(self.record.servers().filter_map(|host| self.record.site(host)));
+        for server in
+            members.iter().filter(|member| member.replication.as_ref().is_some_and(|copy| copy.votes))
+        {
+            if listed.iter().all(|site| site.node_name(Role::Server) != server.name) {
+                let name = grey_client::harmless(&server.name);
+                let text = format!(
+                    "warning: the cluster also has the server {name}, which this command does not manage"
+                );
+                self.reporter.notify(NoticeKind::UnexpectedCluster, &text);
+            }
+        }
     }
 
     fn advise(&self) {
@@ -531,7 +631,13 @@ impl<'a> Run<'a> {
         if self.summary.nodes.iter().any(|node| node.change == Change::Outdated) {
             self.reporter
                 .note("after that fault, no further node was restarted; repair it, and run this again");
-        } else if self.record.feature_level < Some(grey_request::NEWEST_FEATURE_LEVEL) {
+        } else {
+            self.advise_upgrade();
+        }
+    }
+
+    pub(crate) fn advise_upgrade(&self) {
+        if self.record.feature_level < Some(grey_request::NEWEST_FEATURE_LEVEL) {
             self.reporter.note("the feature level is unchanged; when you are content with this version, run `grey cluster upgrade`");
         }
     }
@@ -562,16 +668,20 @@ pub fn up(wish: &Wish, reporter: &dyn Reporter) -> Result<Summary, Error> {
         secrets_key: None,
         reporter,
         reached: BTreeMap::new(),
-        summary: Summary { name, nodes: Vec::new(), failed: Vec::new() },
+        summary: Summary { name, nodes: Vec::new(), failed: Vec::new(), pools: Vec::new() },
         exited: Vec::new(),
         may_restart: true,
     };
+    if run.record.login_node.is_some() {
+        let outcome = run.on_login_node(wish, &binaries, restore.as_ref());
+        return outcome.map(|()| run.summary);
+    }
     run.reach_all(&binaries, &earlier, restore.as_ref())?;
     run.keep_secrets_keys()?;
     if let Some(restore) = &restore {
         run.restore(restore)?;
     }
-    let finished = run.wake_servers().and_then(|()| block_on(run.finish()));
+    let finished = run.found().and_then(|()| run.wake_servers()).and_then(|()| block_on(run.finish()));
     // These remain if no cluster has answered, and may be the reason.
     for (host, error) in &run.exited {
         report(reporter, &host.destination, error);

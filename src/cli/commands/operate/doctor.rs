@@ -34,9 +34,27 @@ pub fn doctor(target: Result<&Target, &Error>, output: &Output) -> Result<u8, Er
         Err(error) => findings.push(finding("data", false, error.message.clone())),
     }
     look_at_sandbox(target.ok().and_then(|target| target.directory().ok()), &mut findings);
+    findings.extend(apparmor_profile());
     let well = findings.iter().all(|finding| finding.well);
     output.result(&findings, || in_lines(&findings))?;
     Ok(if well { 0 } else { ANSWER_IS_NO })
+}
+
+/// The profile that allows this binary user namespaces, if AppArmor refuses them. A profile is for one path.
+fn apparmor_profile() -> Option<Finding> {
+    let says = |path: &str, value: &str| std::fs::read_to_string(path).is_ok_and(|text| text.trim() == value);
+    if !says("/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "1")
+        || !says("/proc/self/attr/current", "unconfined")
+    {
+        return None;
+    }
+    let path = std::env::current_exe().ok()?;
+    let text = format!(
+        "it refuses user namespaces to this binary, unless root writes `abi <abi/4.0>, profile grey-own \"{}\" \
+         flags=(unconfined) {{ userns, }}` to /etc/apparmor.d/grey-own, and loads it with `apparmor_parser -r`",
+        path.display()
+    );
+    Some(finding("apparmor", true, text))
 }
 
 fn workers(status: &ClusterStatus) -> String {

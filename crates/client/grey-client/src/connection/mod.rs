@@ -10,3 +10,4 @@ pub mod routes;
 pub mod session;
 pub mod stop_signals;
 pub mod submit;
+pub mod tunnels;

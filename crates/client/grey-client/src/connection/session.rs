@@ -169,6 +169,10 @@ impl Target {
                 if let Some((name, found)) = remote.context.clone().zip(remote.token_context.clone()) {
                     client = client.with_token_source(move || present_token(&name, &found));
                 }
+                if let Some(name) = remote.context.clone() {
+                    let listener = reporter.listener();
+                    client = client.with_repair(move || super::tunnels::repair(&name, &listener));
+                }
                 match &remote.trust {
                     Some((_, trust)) => client.with_trust(trust.clone()),
                     None => client,

@@ -23,6 +23,14 @@ pub(super) enum HostError {
     Restore(String),
     #[error("its {0} does not stop")]
     DoesNotStop(&'static str),
+    #[error("this host is {own}, and the server belongs to {holder}")]
+    NotHolder { own: String, holder: String },
+    #[error("no port is free for the server; choose one with --port")]
+    NoPort,
+    #[error("{0}")]
+    Autoscaler(String),
+    #[error(transparent)]
+    Site(#[from] grey_autoscale::site::SiteError),
     #[error(transparent)]
     Node(#[from] grey_node::error::NodeError),
 }

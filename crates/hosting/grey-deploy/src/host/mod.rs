@@ -2,6 +2,7 @@
 
 mod account;
 mod error;
+mod login_node;
 mod node;
 mod restore;
 mod service;
@@ -14,14 +15,19 @@ use std::process::ExitCode;
 
 use grey_client::connection::provided::Provided;
 use grey_proof::Digest;
+use rustix::fs::Mode;
 use serde::Serialize;
 use serde_json::Value;
 
 use self::error::HostError;
+use self::login_node::LoginNode;
+pub use self::login_node::attend_login_node;
 use self::node::Node;
 use self::restore::RestoreRequest;
 pub use self::restore::{RestoreOrder, RestoreOutcome, Restorer};
-use crate::protocol::{ARGUMENT, Action, Inspection, MARK, Request, Role, Site};
+use crate::protocol::{
+    ARGUMENT, Action, Inspection, LOGIN_ARGUMENT, MARK, REACH_ARGUMENT, Request, Role, Site,
+};
 
 const MAX_REQUEST_BYTES: u64 = 16 << 20;
 const MACHINE_DIRECTORY: &str = "/etc/grey";
@@ -65,6 +71,9 @@ fn share(site: &Site, addresses: Vec<String>, ca: String) -> Result<(), HostErro
 
 fn stop(site: &Site, deletes_data: bool) -> Result<(), HostError> {
     Role::ALL.into_iter().try_for_each(|role| Node::of(site, role).remove())?;
+    if site.is_login_node {
+        LoginNode::of(site).shut_down()?;
+    }
     let directory = Path::new(&site.directory);
     if deletes_data {
         account::remove_tree(directory).map_err(HostError::io("remove", directory))?;
@@ -74,16 +83,18 @@ fn stop(site: &Site, deletes_data: bool) -> Result<(), HostError> {
     Ok(())
 }
 
+fn answer(result: Result<impl Serialize, HostError>) -> Result<Value, HostError> {
+    result.map(|value| serde_json::to_value(value).unwrap_or_default())
+}
+
 fn serve(
     Request { site, action }: Request,
     data: impl Read,
     restorer: &dyn Restorer,
 ) -> Result<Value, HostError> {
-    fn answer(result: Result<impl Serialize, HostError>) -> Result<Value, HostError> {
-        result.map(|value| serde_json::to_value(value).unwrap_or_default())
-    }
-    // The users of nodes and tasks have to pass these directories.
-    rustix::process::umask(rustix::fs::Mode::WGRP | rustix::fs::Mode::WOTH);
+    // The users of nodes and tasks have to pass these directories. On a login node, there is only one user.
+    let closed = if site.is_login_node { Mode::RWXG | Mode::RWXO } else { Mode::WGRP | Mode::WOTH };
+    rustix::process::umask(closed);
     let directory = Path::new(&site.directory);
     // The request of an interrupted command may still be at work.
     let lock = File::open(directory).ok();
@@ -101,6 +112,8 @@ fn serve(
         Action::Start { node, join_token, may_restart, secrets_key } => {
             answer(Node::of(&site, node.role).start(&node, join_token.as_deref(), may_restart, secrets_key))
         }
+        Action::Measure(role) => answer(Ok(Node::of(&site, role).size_bytes())),
+        Action::LoginNode(action) => LoginNode::of(&site).serve(action),
         Action::Log(role) => answer(Ok(Node::of(&site, role).service().log())),
         Action::Share { addresses, ca } => answer(share(&site, addresses, ca)),
         Action::Stop { deletes_data } => answer(stop(&site, deletes_data)),
@@ -109,7 +122,14 @@ fn serve(
 
 /// Serves a request, if the command line asks for that.
 pub fn serve_if_requested(words: &[OsString], restorer: &dyn Restorer) -> Option<ExitCode> {
-    words.get(1).filter(|word| *word == ARGUMENT)?;
+    match words.get(1)?.to_str()? {
+        ARGUMENT => {}
+        LOGIN_ARGUMENT => login_node::find_slurm(),
+        REACH_ARGUMENT => {
+            return Some(ExitCode::from(u8::from(!login_node::reaches(words.get(2)?.to_str()?))));
+        }
+        _ => return None,
+    }
     let mut input = std::io::stdin().lock();
     let mut line = Vec::new();
     // A request that is cut short does not parse.

@@ -34,7 +34,34 @@ fn merge(all: &mut Table, later: Table) {
     }
 }
 
-fn table<'a>(outer: &'a mut Table, key: &str) -> Result<&'a mut Table, HostError> {
+/// The user's configurations for the nodes of a role. The keys of a later one win.
+pub(super) fn merged(configs: &[String], role: Role) -> Result<Table, HostError> {
+    let mut all = Table::new();
+    for text in configs {
+        merge(&mut all, text.parse().map_err(|error: toml::de::Error| HostError::Config(error.to_string()))?);
+    }
+    all.retain(|key, _| Role::ALL.iter().all(|other| *other == role || other.name() != key));
+    Ok(all)
+}
+
+pub(super) fn add_to_list(table: &mut Table, key: &str, item: &str) -> Result<(), HostError> {
+    let list = table.entry(key).or_insert_with(|| Value::Array(Vec::new())).as_array_mut();
+    list.ok_or_else(|| HostError::Config(format!("`{key}` must be a list")))?.push(item.into());
+    Ok(())
+}
+
+fn size_bytes(path: &Path) -> u64 {
+    match path.symlink_metadata() {
+        Ok(facts) if facts.is_dir() => {
+            path.read_dir().into_iter().flatten().flatten().map(|entry| size_bytes(&entry.path())).sum()
+        }
+        Ok(facts) => facts.len(),
+        // The node has removed it meanwhile.
+        Err(_) => 0,
+    }
+}
+
+pub(super) fn table<'a>(outer: &'a mut Table, key: &str) -> Result<&'a mut Table, HostError> {
     let value = outer.entry(key).or_insert_with(|| Table::new().into());
     value.as_table_mut().ok_or_else(|| HostError::Config(format!("`{key}` must be a table")))
 }
@@ -58,19 +85,13 @@ impl<'a> Node<'a> {
             role: self.role,
             cluster: own.cluster(),
             node: own.proof_key().verifying_key().id(),
+            known_servers: own.servers().len(),
         }))
     }
 
     /// The user's configuration, with the keys that place the node in its cluster.
     fn config_text(&self, spec: &NodeSpec) -> Result<String, HostError> {
-        let mut all = Table::new();
-        for text in &spec.configs {
-            merge(
-                &mut all,
-                text.parse().map_err(|error: toml::de::Error| HostError::Config(error.to_string()))?,
-            );
-        }
-        all.retain(|key, _| Role::ALL.iter().all(|role| *role == self.role || role.name() != key));
+        let mut all = merged(&spec.configs, self.role)?;
         let text = |path: PathBuf| Value::from(path.display().to_string());
         let joining = [("servers", spec.servers.clone().into()), ("token_file", text(self.file("token")))];
         let joining = joining.map(|(key, value): (&str, Value)| (key.to_owned(), value));
@@ -80,14 +101,16 @@ impl<'a> Node<'a> {
         if self.role == Role::Worker {
             own.extend(joining);
             // The server's files lie there, and have the same owner.
-            let hidden = own.entry("hide").or_insert_with(|| Value::Array(Vec::new())).as_array_mut();
-            let hidden = hidden.ok_or_else(|| HostError::Config("`hide` must be a list".to_owned()))?;
-            hidden.push(self.site.directory.clone().into());
+            add_to_list(own, "hide", &self.site.directory)?;
             table(own, "devices")?.entry("gpu").or_insert("auto".into());
         } else {
             let any = if spec.endpoint.starts_with('[') { "[::]" } else { "0.0.0.0" };
             own.entry("listen").or_insert(format!("{any}:{}", spec.port).into());
             own.insert("advertise".to_owned(), spec.endpoint.clone().into());
+            if self.site.is_login_node {
+                // The user's end of the tunnel.
+                add_to_list(own, "certificate_names", "127.0.0.1")?;
+            }
             if self.file("token").exists() && !spec.servers.is_empty() {
                 table(own, "join")?.extend(joining);
             }
@@ -127,6 +150,16 @@ impl<'a> Node<'a> {
         // An earlier server must still be able to read the file, if the restore fails.
         let (_, configuration) = self.configure(spec, Account::of_node(false)?)?;
         configuration.server().map_err(|error| HostError::Config(error.to_string()))
+    }
+
+    pub(super) fn size_bytes(&self) -> u64 {
+        size_bytes(&self.data)
+    }
+
+    /// Lets the next start that may restart the node do so.
+    pub(super) fn outdate(&self) {
+        // It may never have started.
+        drop(fs::remove_file(self.file("started")));
     }
 
     pub(super) fn secrets_keys(&self) -> BTreeSet<Digest> {
@@ -218,7 +251,10 @@ impl<'a> Node<'a> {
             let BackupPlace::Directory(directory) = backup.to;
             directory
         });
-        let has_systemd = service.can_use_systemd();
+        // After a reboot, a unit would start the server although another login node has taken it over.
+        let has_systemd = !self.site.is_login_node && service.can_use_systemd();
+        let started =
+            |change| Started { change, has_systemd, unit: has_systemd.then(|| service.unit.clone()) };
         let mut stamp = DigestBuilder::domain("grey/deployed-node/v1");
         stamp.field(&super::digest_of(Path::new(&self.site.binary))?.0);
         stamp.field(format!("{text}{account:?}{has_systemd}").as_bytes());
@@ -229,16 +265,19 @@ impl<'a> Node<'a> {
         let change = match (service.is_running(), is_current) {
             (false, _) => Change::Started,
             (true, false) if may_restart => Change::Restarted,
-            (true, false) => return Ok(Started { change: Change::Outdated, has_systemd }),
-            (true, true) => return Ok(Started { change: Change::Unchanged, has_systemd }),
+            (true, false) => return Ok(started(Change::Outdated)),
+            (true, true) => return Ok(started(Change::Unchanged)),
         };
         service.stop()?;
         if let Some(account) = account.filter(|account| !account.owns(&self.data)) {
             account.take(&self.data).map_err(HostError::io("change the owner of", &self.data))?;
         }
+        if self.role == Role::Worker {
+            account.iter().try_for_each(|account| account.allow_gpus())?;
+        }
         service.start(account, has_systemd, backups.as_deref())?;
         account::write(&self.file("started"), &stamp, 0o600, None)?;
-        Ok(Started { change, has_systemd })
+        Ok(started(change))
     }
 
     pub(super) fn remove(&self) -> Result<(), HostError> {

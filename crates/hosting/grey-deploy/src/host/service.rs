@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use rustix::process::{Pid, Resource, Rlimit, Signal, geteuid, kill_process, setrlimit};
 
 use super::account::{self, Account};
 use super::error::HostError;
@@ -60,7 +60,7 @@ pub(super) struct Service<'a> {
     role: Role,
     data: PathBuf,
     /// The name of its unit. It has the host's name, because the units of a user lie in a home that may be shared.
-    unit: String,
+    pub(super) unit: String,
 }
 
 impl<'a> Service<'a> {
@@ -201,10 +201,15 @@ impl<'a> Service<'a> {
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_bytes().starts_with(b"GREY_")) {
             command.env_remove(name);
         }
-        if let Some(Account { uid: uid @ 1.., gid }) = account {
-            command.uid(uid).gid(gid).env("HOME", &self.data).env("USER", account::USER);
-        }
-        let child = command.spawn().map_err(HostError::io("start", Path::new(&self.site.binary)))?;
+        // RDMA pins memory. Only root can lift the limit.
+        let _ = setrlimit(Resource::Memlock, Rlimit { current: None, maximum: None });
+        let spawned = match account {
+            Some(account @ Account { uid: 1.., .. }) => {
+                account.spawn(command.env("HOME", &self.data).env("USER", account::USER))
+            }
+            _ => command.spawn(),
+        };
+        let child = spawned.map_err(HostError::io("start", Path::new(&self.site.binary)))?;
         let number = self.data.with_extension("pid");
         account::write(&number, &child.id().to_string(), 0o600, None).inspect_err(|_| {
             // No later command could find it.

@@ -5,17 +5,19 @@ use std::path::PathBuf;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use grey_client::error::{ANSWER_IS_NO, Error};
 use grey_client::{Reporter, units};
-use grey_deploy::{HostOptions, RestoreWish, Wish};
+use grey_deploy::{Builds, HostOptions, RestoreWish, SitePool, SiteWish, SlurmOptions, Wish};
 
 use crate::cli::commands::access::context::note_override;
 use crate::cli::output::{Output, table};
 
 const MAX_CONFIG_BYTES: u64 = 1 << 20;
+const MAX_TIME_MS: u64 = 30 * 24 * 3_600_000;
 
 pub const UP_EXAMPLES: &str = "\
 Examples:
   grey cluster up gpu1 gpu2 gpu3
   grey cluster up --servers 3 --sudo ubuntu@10.0.0.1 ubuntu@10.0.0.2 ubuntu@10.0.0.3
+  grey cluster up login.example.edu --slurm --account lab
   grey cluster up gpu4
   grey cluster up
   grey cluster up --restore monday.snapshot gpu2
@@ -41,7 +43,7 @@ pub struct UpArguments {
     #[arg(long, value_name = "COUNT", help_heading = "Cluster")]
     #[arg(value_parser = PossibleValuesParser::new(["1", "3"]).try_map(|count| count.parse::<usize>()))]
     servers: Option<usize>,
-    /// Port of the servers [default: 7654]
+    /// Port of the servers [default: 7654, or a free one with --slurm]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..), help_heading = "Cluster")]
     port: Option<u16>,
     /// Address at which you and the other hosts reach a server; may be repeated [default: the one that ssh uses]
@@ -68,6 +70,8 @@ pub struct UpArguments {
     /// Give all users of the hosts this cluster as their default, and Slurm's commands
     #[arg(long, help_heading = "Hosts")]
     all_users: bool,
+    #[command(flatten)]
+    slurm: SlurmArguments,
     /// Bring the cluster back from a backup, with the first HOST as its server. FILE is on this machine, or else on that
     /// host
     #[arg(long, value_name = "FILE", help_heading = "Restore")]
@@ -78,6 +82,79 @@ pub struct UpArguments {
     /// Add the backup's age to the retention times, so that its logs, files and records do not expire at once
     #[arg(long, requires = "restore", help_heading = "Restore")]
     extend_retention: bool,
+}
+
+#[derive(clap::Args)]
+struct SlurmArguments {
+    /// HOST is a login node of Slurm. Run the server there, and the tasks in allocations
+    #[arg(long, help_heading = "Slurm")]
+    slurm: bool,
+    /// Account of the allocations [default: your default in Slurm]
+    #[arg(long, value_name = "NAME", help_heading = "Slurm")]
+    account: Option<String>,
+    /// Partitions to use, in this order; may be repeated [default: the default one, and one with GPUs]
+    #[arg(long = "partition", value_name = "NAME", value_delimiter = ',', help_heading = "Slurm")]
+    partitions: Vec<String>,
+    /// Time limit of each allocation, such as 8h [default: the most that Slurm allows, up to 24h]
+    #[arg(long, value_name = "TIME", value_parser = allocation_ms, help_heading = "Slurm")]
+    time: Option<u64>,
+    /// Further option of sbatch, as in --sbatch=--qos=long; may be repeated
+    #[arg(long, value_name = "OPTION", allow_hyphen_values = true, help_heading = "Slurm")]
+    sbatch: Vec<String>,
+    /// Most allocations at once for each kind of node [default: 10]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000), help_heading = "Slurm")]
+    max_allocations: Option<u32>,
+    /// Time without a task after which an allocation is given back [default: 2m]
+    #[arg(long, value_name = "TIME", value_parser = idle_ms, help_heading = "Slurm")]
+    idle: Option<u64>,
+    /// Directory of the compute nodes for the files of running tasks [default: their $TMPDIR, or /var/tmp]
+    #[arg(long, value_name = "DIR", help_heading = "Slurm")]
+    work_dir: Option<String>,
+    /// Where environments are built; `auto` takes the login node if compute nodes reach no package index [default: auto]
+    #[arg(long, value_name = "PLACE", value_parser = ["auto", "login", "compute"], help_heading = "Slurm")]
+    builds: Option<String>,
+    /// Start the server although the login node on which it ran last does not answer. The host must be off
+    #[arg(long, value_name = "HOST", help_heading = "Slurm")]
+    declare_off: Option<String>,
+}
+
+fn time_within(text: &str, least_ms: u64) -> Result<u64, String> {
+    let time_ms = units::duration_ms(text)?;
+    if (least_ms..=MAX_TIME_MS).contains(&time_ms) {
+        return Ok(time_ms);
+    }
+    Err(format!("it must be from {} to {}", units::shown_span(least_ms), units::shown_span(MAX_TIME_MS)))
+}
+
+fn allocation_ms(text: &str) -> Result<u64, String> {
+    // Slurm counts in minutes.
+    Ok(time_within(text, 120_000)?.next_multiple_of(60_000))
+}
+
+fn idle_ms(text: &str) -> Result<u64, String> {
+    time_within(text, 1_000)
+}
+
+impl SlurmArguments {
+    fn options(&self) -> SlurmOptions {
+        let builds = self.builds.as_deref().map(|place| match place {
+            "login" => Builds::Login,
+            "compute" => Builds::Compute,
+            _ => Builds::Auto,
+        });
+        SlurmOptions {
+            site: SiteWish {
+                account: self.account.clone(),
+                partitions: self.partitions.clone(),
+                time_ms: self.time,
+                options: self.sbatch.clone(),
+            },
+            max_allocations: self.max_allocations,
+            idle_ms: self.idle,
+            builds,
+            work_dir: self.work_dir.clone(),
+        }
+    }
 }
 
 #[derive(clap::Args)]
@@ -102,8 +179,15 @@ impl UpArguments {
                 .map_err(|error| wrong(&error))?;
             Ok::<_, Error>(table.to_string())
         });
-        if self.dir.as_ref().is_some_and(|path| !path.starts_with('/') || path.contains(char::is_control)) {
-            return Err(Error::usage("--dir must be an absolute path on the hosts"));
+        let work_dir = self.slurm.work_dir.as_ref().filter(|path| !path.is_empty());
+        for (flag, path) in [("--dir", self.dir.as_ref()), ("--work-dir", work_dir)] {
+            if path.is_some_and(|path| !path.starts_with('/') || path.contains(char::is_control)) {
+                return Err(Error::usage(format!("{flag} must be an absolute path on the hosts")));
+            }
+        }
+        if let Some(word) = self.slurm.sbatch.iter().find(|word| !word.is_empty() && !word.starts_with('-')) {
+            let error = Error::usage(format!("`{}` is not an option of sbatch", word.escape_debug()));
+            return Err(error.hint("write each with its value, as in --sbatch=--qos=long"));
         }
         Ok(Wish {
             name: self.name.clone(),
@@ -125,6 +209,9 @@ impl UpArguments {
                 root_key: self.root_key.clone(),
                 extends_retention: self.extend_retention,
             }),
+            uses_slurm: self.slurm.slurm,
+            slurm: self.slurm.options(),
+            off: self.slurm.declare_off.clone(),
         })
     }
 }
@@ -137,14 +224,36 @@ fn status_of(failed: &[String], output: &Output) -> u8 {
     ANSWER_IS_NO
 }
 
+/// The largest allocation of each pool.
+fn pools_table(pools: &[SitePool]) -> String {
+    let rows = pools.iter().map(|pool| {
+        let gpus = format!("{} {}", pool.size.gpus(), pool.gpu_type.as_deref().unwrap_or_default());
+        vec![
+            pool.name.clone(),
+            grey_client::harmless(&pool.partition),
+            pool.size.cpus.to_string(),
+            units::shown_size(pool.size.memory_bytes),
+            grey_client::harmless(gpus.trim_end()),
+            units::shown_span(pool.time_ms),
+        ]
+    });
+    table(&["POOL", "PARTITION", "CPUS", "MEMORY", "GPUS", "TIME"], &Vec::from_iter(rows))
+}
+
 pub fn up(arguments: &UpArguments, output: &Output) -> Result<u8, Error> {
     let summary = grey_deploy::up(&arguments.wish()?, output)?;
     let rows = summary.nodes.iter().map(|node| {
-        let by = if node.systemd { "systemd" } else { "plain process" };
+        let by = node.unit.as_deref().unwrap_or(if node.systemd { "systemd" } else { "plain process" });
         [&node.name, node.role, &node.host, node.change.name(), by].map(str::to_owned).to_vec()
     });
-    output
-        .result(&summary, || table(&["NODE", "ROLE", "HOST", "CHANGE", "RUNS AS"], &Vec::from_iter(rows)))?;
+    output.result(&summary, || {
+        let nodes = table(&["NODE", "ROLE", "HOST", "CHANGE", "RUNS AS"], &Vec::from_iter(rows));
+        if summary.pools.is_empty() {
+            nodes
+        } else {
+            format!("{}\n\n{}", nodes.trim_end(), pools_table(&summary.pools))
+        }
+    })?;
     output.note(&format!("the cluster has the context `{}`", summary.name));
     note_override(&summary.name, output);
     Ok(status_of(&summary.failed, output))
