@@ -6,33 +6,7 @@ use grey_testkit::RunsGrey;
 use grey_testkit::cluster::TestCluster;
 use grey_testkit::{Home, Ran, grey_binary, missing, require, wait_until};
 
-/// Runs a program under a seccomp filter, which refuses what its first argument names. `5.10` is the flag
-/// `CLOSE_RANGE_CLOEXEC`, which Linux 5.9 and 5.10 lack. `rhel8` also stands for the calls from 335 on that RHEL 8.9 lacks,
-/// and the request `PTRACE_GET_SYSCALL_INFO`. A number is that call. Exits with 77 if this machine has no such filters.
-const OLD_KERNEL: &str = r#"
-import ctypes, errno, os, platform, struct, sys
-LOAD, IS, HAS, RETURN, FAIL, ALLOW = 0x20, 0x15, 0x45, 0x06, 0x00050000, 0x7FFF0000
-def refuse(call, error):
-    return [(LOAD, 0, 0, 0), (IS, 0, 1, call), (RETURN, 0, 0, FAIL | error)]
-def refuse_if(call, offset, test, value, error):
-    return [(LOAD, 0, 0, 0), (IS, 0, 3, call), (LOAD, 0, 0, offset), (test, 0, 1, value), (RETURN, 0, 0, FAIL | error)]
-steps = refuse_if(436, 32, HAS, 4, errno.EINVAL)
-for word in sys.argv[1].split(","):
-    if word == "rhel8":
-        for call in set(range(335, 480)) - {*range(424, 434), 436, 437, 439}:
-            steps += refuse(call, errno.ENOSYS)
-        steps += refuse_if({"x86_64": 101, "aarch64": 117}[platform.machine()], 16, IS, 0x420E, errno.EIO)
-    elif word.isdigit():
-        steps += refuse(int(word), errno.ENOSYS)
-steps.append((RETURN, 0, 0, ALLOW))
-code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
-program = ctypes.create_string_buffer(struct.pack("HP", len(steps), ctypes.addressof(code)))
-libc = ctypes.CDLL(None, use_errno=True)
-libc.prctl(38, 1, 0, 0, 0)
-if libc.prctl(22, 2, program, 0, 0) != 0 or libc.syscall(436, 900, 900, 4) != -1:
-    sys.exit(77)
-os.execv(sys.argv[2], sys.argv[2:])
-"#;
+const OLD_KERNEL: &str = include_str!("../interop/lab/old_kernel.py");
 
 /// A command of `grey` under the filter. A node that it starts keeps the filter.
 fn on_kernel(kernel: &str, command: &Command) -> Command {

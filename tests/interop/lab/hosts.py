@@ -114,6 +114,8 @@ class Site:
     further_hosts: list[str] = field(default_factory=list)
     # Whether all hosts share the small file system /home/scratch.
     has_scratch: bool = False
+    # Hosts whose daemons and their children meet the system calls of RHEL 8, without user namespaces.
+    old_hosts: list[str] = field(default_factory=list)
 
     def features_of(self, node: str) -> list[str]:
         return [name for name, nodes in self.features.items() if node in nodes]
@@ -234,6 +236,8 @@ class Hosts:
         return ran.stdout
 
     def daemon(self, host: str, *words: str) -> None:
+        if host in json.loads((self.directory / "site.json").read_text())["old_hosts"]:
+            words = ("python3", "-c", (HERE / "old_kernel.py").read_text(), "rhel8,no-userns", *words)
         with (self.directory / f"{host}.log").open("a") as log:
             line = self.command(
                 "root", host, "setsid", "--fork", "sh", "-c", 'echo $$ >>daemons; exec "$@"', "-", *words

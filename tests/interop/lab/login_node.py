@@ -30,6 +30,7 @@ SITE = Site(
     nodes_without_gpus=["n1", "n2"],
     further_hosts=["login2", "gate", "laptop"],
     has_scratch=True,
+    old_hosts=["login", "n3", "n4"],
 )
 NAME = "login.example.edu"
 UP = f"grey cluster up {NAME} --slurm --account lab --dir /home/scratch"
@@ -110,7 +111,9 @@ def serve_a_package(hosts: Hosts) -> None:
     hosts.write("simple/answer/index.html", f'<a href="{link}">{wheel.name}</a>')
     uv = subprocess.check_output([HERE.parents[2] / ".ci/conda", "uv", "0.12", "uv"], text=True).split()[-1]
     target = ["--target", str(hosts.directory / "packages")]
-    subprocess.run([uv, "pip", "install", "--quiet", "--python", "/usr/bin/python3", *target, "cloudpickle"], check=True)
+    subprocess.run(
+        [uv, "pip", "install", "--quiet", "--python", "/usr/bin/python3", *target, "cloudpickle"], check=True
+    )
     for host in ["login", "login2"]:
         shutil.copy(uv, hosts.directory / f"hosts/{host}/bin")
         hosts.run("root", "ip", "address", "add", "10.88.0.1/32", "dev", "lo", host=host)
@@ -227,7 +230,9 @@ def waiting(site: University) -> None:
     site.awaits_no_job()
     blocker = site.ada.says("sbatch --parsable -p gpu -N2 --exclusive -t 30 -o /dev/null --wrap 'sleep 600'").strip()
     task = site.laptop("grey run --detach --gpu 1 true")
-    site.awaits(f"grey task status {task} | grep -E 'job [0-9]+ is PENDING .Resources., and is expected to start at 20'")
+    site.awaits(
+        f"grey task status {task} | grep -E 'job [0-9]+ is PENDING .Resources., and is expected to start at 20'"
+    )
     site.laptop(f"grey cancel {task}")
     wait_until("the pending allocation is cancelled", lambda: not site.jobs(states="PENDING"), 40)
     site.ada.says(f"scancel {blocker}")
@@ -265,7 +270,9 @@ def killed(site: University) -> None:
     assert site.logins() == before + 1
 
     # A command that waits outlasts both.
-    site.laptop("(grey run sh -c 'echo a; until [ -e /home/shared/b ]; do sleep 0.2; done; echo b'; echo $?) &>followed &")
+    site.laptop(
+        "(grey run sh -c 'echo a; until [ -e /home/shared/b ]; do sleep 0.2; done; echo b'; echo $?) &>followed &"
+    )
     site.awaits("grep -x a followed")
     site.close_tunnel()
     site.kill_server("login")

@@ -276,7 +276,10 @@ def recovered(hosts: Hosts) -> None:
     for host in ["n1", "n2", "n3"]:
         root.says("kill -9 $(cat /var/lib/grey-cluster/*/server.pid /var/lib/grey-cluster/*/worker.pid)", host=host)
     data = "/var/lib/grey-cluster/n3/server"
-    root.says(f"setpriv --reuid=grey --regid=grey --init-groups /usr/local/bin/grey cluster recover --yes --data-dir {data}", host="n3")
+    root.says(
+        f"setpriv --reuid=grey --regid=grey --init-groups /usr/local/bin/grey cluster recover --yes --data-dir {data}",
+        host="n3",
+    )
     log = "/var/lib/grey-cluster/n1/server.log"
     before = root.says(f"cat {log}", host="n1")
     root.changes()
