@@ -213,15 +213,7 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
     if spec.output_limit_bytes > limits::OUTPUT_LIMIT_BYTES {
         return refuse("output_limit_bytes", "is too large", limits::OUTPUT_LIMIT_BYTES);
     }
-    if spec.options.stop_grace_ms.is_some_and(|grace_ms| grace_ms > limits::STOP_GRACE_MS) {
-        return refuse("stop_grace_ms", "is too long", limits::STOP_GRACE_MS);
-    }
-    if spec.options.expected_ms > Some(limits::TIMEOUT_MS) {
-        return refuse("expected_ms", "is too long", limits::TIMEOUT_MS);
-    }
-    if spec.options.disconnect_ms > Some(limits::DISCONNECT_MS) {
-        return refuse("disconnect_ms", "is too long", limits::DISCONNECT_MS);
-    }
+    optional_times(spec)?;
     if let Some(count) = spec.options.reexecutions {
         check_amount("verify", count.into(), "asks for too many re-executions", limits::REEXECUTIONS as u64)?;
     }
@@ -274,6 +266,19 @@ pub fn spec(spec: &TaskSpec) -> Result<(), Rejection> {
         return refuse("network", "is both `internet` and `host`", 0);
     }
     spec.options.limits.map_or(Ok(()), |caps| caps.check())
+}
+
+fn optional_times(spec: &TaskSpec) -> Result<(), Rejection> {
+    for (field, time_ms, most_ms) in [
+        ("stop_grace_ms", spec.options.stop_grace_ms, limits::STOP_GRACE_MS),
+        ("expected_ms", spec.options.expected_ms, limits::TIMEOUT_MS),
+        ("disconnect_ms", spec.options.disconnect_ms, limits::DISCONNECT_MS),
+    ] {
+        if time_ms > Some(most_ms) {
+            return refuse(field, "is too long", most_ms);
+        }
+    }
+    Ok(())
 }
 
 /// Whether the options have a fact that the cluster notes about a task.
