@@ -6,6 +6,8 @@ mod damage;
 mod error;
 mod growing;
 mod incoming;
+mod reading;
+mod resume_points;
 mod reuse;
 mod room;
 mod store;

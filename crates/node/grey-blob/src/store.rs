@@ -16,19 +16,20 @@ use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use futures_util::stream::{Stream, StreamExt};
 use grey_proof::{Digest, StreamDigest};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Location;
-use object_store::{GetResult, GetResultPayload, ObjectStoreExt, WriteMultipart};
+use object_store::{ObjectStoreExt, WriteMultipart};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 
 use crate::error::BlobError;
-use crate::growing::{Growing, READ_BYTES, read_range};
+use crate::growing::{Growing, read_range};
 use crate::incoming::{
     Continued, Incoming, MAX_DOWNLOAD_WAIT, MAX_UPLOAD_WAIT, Received, UploadKey, Waiting,
 };
+use crate::reading::verified;
 use crate::room::{Margins, Room};
 use crate::sweep::Watch;
 use crate::write_back::write_back;
@@ -501,8 +502,8 @@ impl BlobStore {
         Ok(whole.into())
     }
 
-    /// A blob's length, and its content from `offset` on. The last piece comes only after the digest of the whole
-    /// content is verified. Otherwise the stream ends in [`BlobError::Damaged`].
+    /// A blob's length, and its content from `offset` on. The last piece comes only after the content has
+    /// led to the digest. Otherwise the stream ends in [`BlobError::Damaged`].
     pub async fn reader(&self, digest: &Digest, offset: u64) -> Result<(u64, Pieces), BlobError> {
         let digest = *digest;
         let opened = self.store.get(&Location::from(relative(&digest))).await;
@@ -511,15 +512,7 @@ impl BlobStore {
             other => BlobError::failed("open", format!("blob {digest}"))(other),
         })?;
         let size_bytes = opened.meta.size;
-        let reading = Reading {
-            digest,
-            watch: self.watch.clone(),
-            pieces: pieces_of(opened),
-            hash: Some(StreamDigest::new()),
-            skip: offset,
-            held: None,
-        };
-        Ok((size_bytes, stream::unfold(reading, Reading::next).boxed()))
+        Ok((size_bytes, verified(opened, digest, offset, self.watch.clone())?))
     }
 
     /// A blob's length, and its content within a range. Only a range with the whole blob is verified.
@@ -543,68 +536,5 @@ impl BlobStore {
             }
         }
         Ok(missing)
-    }
-}
-
-/// The content of an open blob. The library's own stream changes threads for every 8 KiB, which is slow on a busy machine.
-fn pieces_of(opened: GetResult) -> BoxStream<'static, object_store::Result<Bytes>> {
-    let GetResultPayload::File(file, _) = opened.payload else { return opened.into_stream() };
-    let read = |file: File| {
-        let mut piece = Vec::with_capacity(READ_BYTES);
-        std::io::Read::read_to_end(&mut std::io::Read::take(&file, READ_BYTES as u64), &mut piece)
-            .map(|read| (read > 0).then(|| (Bytes::from(piece), file)))
-    };
-    let next = move |file| async move {
-        let read = tokio::task::spawn_blocking(move || read(file)).await?;
-        read.map_err(|error| object_store::Error::Generic { store: "the disk", source: error.into() })
-    };
-    stream::try_unfold(file, next).boxed()
-}
-
-/// A verified read in progress.
-struct Reading {
-    digest: Digest,
-    watch: Arc<Watch>,
-    pieces: BoxStream<'static, object_store::Result<Bytes>>,
-    /// Taken when the stream has ended.
-    hash: Option<StreamDigest>,
-    skip: u64,
-    /// The newest piece. It is returned when another piece follows, or when the digest is right.
-    held: Option<Bytes>,
-}
-
-impl Reading {
-    async fn next(mut self) -> Option<(Result<Bytes, BlobError>, Reading)> {
-        let mut hash = self.hash.take()?;
-        loop {
-            match self.pieces.next().await {
-                Some(Ok(piece)) => {
-                    hash.update(&piece);
-                    let skipped = self.skip.min(piece.len() as u64);
-                    self.skip -= skipped;
-                    let rest = piece.slice(usize::try_from(skipped).unwrap_or(piece.len())..);
-                    if rest.is_empty() {
-                        continue;
-                    }
-                    if let Some(held) = self.held.replace(rest) {
-                        self.hash = Some(hash);
-                        return Some((Ok(held), self));
-                    }
-                }
-                Some(Err(error)) => {
-                    let what = format!("blob {}", self.digest);
-                    return Some((Err(BlobError::failed("read", what)(error)), self));
-                }
-                None => {
-                    let (digest, (_, found)) = (self.digest, hash.finish());
-                    self.watch.damage.note(digest, found);
-                    if found != digest {
-                        tracing::warn!(blob = %digest, "a blob on this node's disk is damaged; its next use asks for another copy");
-                        return Some((Err(BlobError::Damaged { digest, found }), self));
-                    }
-                    return self.held.take().map(|held| (Ok(held), self));
-                }
-            }
-        }
     }
 }

@@ -20,6 +20,7 @@ use crate::checked::Checked;
 use crate::damage::Damage;
 use crate::error::BlobError;
 use crate::incoming::UploadKey;
+use crate::resume_points::ResumePoints;
 use crate::reuse::Reuse;
 use crate::store::BlobStore;
 
@@ -51,6 +52,7 @@ pub(crate) struct Watch {
     reuse: Mutex<Reuse>,
     pub(crate) damage: Damage,
     pub(crate) checked: Checked,
+    pub(crate) resume_points: ResumePoints,
 }
 
 impl Watch {

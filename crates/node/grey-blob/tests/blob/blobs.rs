@@ -48,6 +48,29 @@ async fn blob_reads_back_whole_and_from_any_offset() {
 }
 
 #[tokio::test]
+async fn end_of_a_blob_that_was_read_once_is_verified_without_its_beginning() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = BlobStore::open(directory.path()).unwrap();
+    let content = noise(3 * 1024 * 1024);
+    let digest = store.put(Bytes::from(content.clone()), None).await.unwrap();
+    let offset = content.len() - 100;
+    for offset in [0, 1, 1 << 20, (1 << 20) + 1, offset, content.len()] {
+        assert!(from(&store, &digest, offset as u64).await.unwrap() == content[offset..], "{offset}");
+    }
+    let flip = |position: usize| {
+        let mut damaged = content.clone();
+        damaged[position] ^= 1;
+        std::fs::write(store.path_of(&digest), damaged).unwrap();
+    };
+    flip(0);
+    assert!(matches!(from(&store, &digest, 0).await, Err(BlobError::Damaged { .. })));
+    assert_eq!(from(&store, &digest, offset as u64).await.unwrap(), content[offset..]);
+    assert_eq!(store.damaged(), [digest]);
+    flip(offset);
+    assert!(matches!(from(&store, &digest, offset as u64).await, Err(BlobError::Damaged { .. })));
+}
+
+#[tokio::test]
 async fn damaged_truncated_and_missing_blobs_are_errors() {
     let directory = tempfile::tempdir().unwrap();
     let store = BlobStore::open(directory.path()).unwrap();

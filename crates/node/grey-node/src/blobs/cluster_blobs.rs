@@ -345,10 +345,10 @@ impl Blobs {
         Ok(self.local.reader(digest, offset).await?)
     }
 
-    /// Reads a blob to check it. Another copy replaces a damaged one.
-    pub async fn verify(&self, digest: &Digest) -> Result<(), BlobsError> {
+    /// Reads a blob from `offset` on to check it. Another copy replaces a damaged one.
+    pub async fn verify(&self, digest: &Digest, offset: u64) -> Result<(), BlobsError> {
         let read = async || {
-            Ok(self.reader(digest, 0).await?.1.try_for_each(|_| core::future::ready(Ok(()))).await?)
+            Ok(self.reader(digest, offset).await?.1.try_for_each(|_| core::future::ready(Ok(()))).await?)
         };
         match read().await {
             Err(BlobsError::Local(BlobError::Damaged { .. })) => read().await,

@@ -120,7 +120,7 @@ impl Blobs {
     /// Checks this server's copy of a blob, and replaces a damaged one.
     pub async fn verify_for_node(self: &Arc<Self>, digest: Digest) -> Result<(), Status> {
         let blobs = self.clone();
-        self.downloads.checks.of(digest).join(async move { blobs.verify(&digest).await }.boxed()).await
+        self.downloads.checks.of(digest).join(async move { blobs.verify(&digest, 0).await }.boxed()).await
     }
 
     /// A blob's length, and the start of a range or all of it. With `anywhere`, this server fetches a blob that it lacks.

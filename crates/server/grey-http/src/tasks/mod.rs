@@ -219,7 +219,7 @@ pub(super) async fn serve(
             crate::metered::take_for_download(blob.size_bytes)?;
             let opened = async {
                 if class == Class::Logs && blob.size_bytes <= MAX_VERIFIED_AHEAD_BYTES {
-                    node.stored.blobs.verify(&blob.digest).await?;
+                    node.stored.blobs.verify(&blob.digest, offset).await?;
                 }
                 node.stored.blobs.reader(&blob.digest, offset).await
             };
