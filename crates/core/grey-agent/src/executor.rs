@@ -248,6 +248,9 @@ pub enum OutputStream {
 pub trait Tail: Send + Sync {
     /// Returns at most `most` bytes from `offset` on, and whether the stream ends after them. Does not block.
     fn read(&self, offset: u64, most: usize) -> std::io::Result<(Vec<u8>, bool)>;
+
+    /// Calls `wake` once the stream has grown or ended, unless the reader has dropped it by then.
+    fn wake_at_change(&self, wake: std::sync::Weak<dyn Fn() + Send + Sync>);
 }
 
 /// Runs attempts. Every accepted `start` is answered by exactly one `Finished`, whatever happens.

@@ -65,7 +65,9 @@ impl Unanswered {
     }
 
     pub(crate) fn ask(&mut self, Question { ask, reply }: Question) -> StreamRequest {
-        StreamRequest { number: self.number(reply), ..ask }
+        // Requests that wait must leave room for others.
+        let wait_ms = if self.waiting.len() < MAX_UNANSWERED / 2 { ask.wait_ms } else { 0 };
+        StreamRequest { number: self.number(reply), wait_ms, ..ask }
     }
 
     /// Passes an answer to its requester, if that still waits.
@@ -98,7 +100,8 @@ impl RemoteLogs {
     }
 
     /// At most `most` bytes of a stream from `offset` on, and whether nothing more will come after them; `None` where
-    /// the worker does not have the attempt, is not connected, or does not answer in time.
+    /// the worker does not have the attempt, is not connected, or does not answer in time. The worker may
+    /// `wait` for new output.
     ///
     /// # Errors
     /// When the worker cannot read the stream.
@@ -108,6 +111,7 @@ impl RemoteLogs {
         id: StreamId,
         offset: u64,
         most: u32,
+        wait: Duration,
     ) -> io::Result<Option<(Bytes, bool)>> {
         let Some((_, questions)) = self.workers().get(worker).cloned() else { return Ok(None) };
         let ask = StreamRequest {
@@ -119,6 +123,7 @@ impl RemoteLogs {
             combined: id.stream == OutputStream::Combined,
             offset,
             most,
+            wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
         };
         let (reply, answer) = oneshot::channel();
         let answered = async {
@@ -227,7 +232,7 @@ mod tests {
     #[tokio::test]
     async fn logs_are_read_over_current_worker_connection_only() {
         let (streams, worker) = (Arc::new(RemoteLogs::default()), Digest::of(b"worker"));
-        assert!(streams.read(&worker, ID, 0, 10).await.unwrap().is_none());
+        assert!(streams.read(&worker, ID, 0, 10, Duration::ZERO).await.unwrap().is_none());
         let first = streams.connected(worker, 1);
         let mut second = streams.connected(worker, 2);
         drop(first);
@@ -242,11 +247,17 @@ mod tests {
             let Some(Asked::Stream(Question { reply, .. })) = second.questions.recv().await else { panic!() };
             reply.send(StreamPiece { unknown: true, ..StreamPiece::default() }).unwrap();
         });
-        assert_eq!(streams.read(&worker, ID, 5, 10).await.unwrap(), Some(("some".into(), true)));
-        assert!(streams.read(&worker, ID, 5, 10).await.is_err());
-        assert!(streams.read(&worker, ID, 5, 10).await.unwrap().is_none());
+        assert_eq!(
+            streams.read(&worker, ID, 5, 10, Duration::ZERO).await.unwrap(),
+            Some(("some".into(), true))
+        );
+        assert!(streams.read(&worker, ID, 5, 10, Duration::ZERO).await.is_err());
+        assert!(streams.read(&worker, ID, 5, 10, Duration::ZERO).await.unwrap().is_none());
         answers.await.unwrap();
-        assert!(streams.read(&worker, ID, 0, 10).await.unwrap().is_none(), "its connection has ended");
+        assert!(
+            streams.read(&worker, ID, 0, 10, Duration::ZERO).await.unwrap().is_none(),
+            "its connection has ended"
+        );
     }
 
     #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use grey_agent::{Executor, OutputStream, Tail};
 use grey_core::{AttemptId, Epoch, TaskId};
-use grey_node::attempts::StreamId;
+use grey_node::attempts::{StreamId, live_output};
 use grey_wire::{StreamPiece, StreamRequest};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -20,6 +20,8 @@ const IDLE_AT_ITS_END: Duration = Duration::from_secs(5);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// The most bytes of one answer.
 const PIECE_BYTES: usize = 256 * 1024;
+/// The longest wait for new output.
+const MAX_WAIT: Duration = Duration::from_secs(2);
 
 /// The streams of a worker's attempts.
 pub struct LocalLogs {
@@ -67,8 +69,8 @@ impl LocalLogs {
         Some(tail)
     }
 
-    /// Reads a piece of a stream. Blocks on the disk.
-    pub(crate) fn answer(&self, ask: &StreamRequest) -> StreamPiece {
+    /// Reads a piece of a stream.
+    pub(crate) async fn answer(&self, ask: &StreamRequest) -> StreamPiece {
         let id = StreamId {
             attempt: AttemptId { task: TaskId(ask.task), epoch: Epoch(ask.epoch) },
             stream: match (ask.combined, ask.stderr) {
@@ -79,7 +81,8 @@ impl LocalLogs {
         };
         let nothing = StreamPiece { number: ask.number, ..StreamPiece::default() };
         let Some(tail) = self.tail(id) else { return StreamPiece { unknown: true, ..nothing } };
-        match tail.read(ask.offset, PIECE_BYTES.min(ask.most as usize)) {
+        let wait = Duration::from_millis(ask.wait_ms.into()).min(MAX_WAIT);
+        match live_output::read(tail, ask.offset, PIECE_BYTES.min(ask.most as usize), wait).await {
             Ok((data, ended)) => {
                 if ended && let Some((_, until)) = self.locked().get_mut(&id) {
                     *until = Instant::now() + IDLE_AT_ITS_END;
@@ -112,6 +115,8 @@ mod tests {
             let left = 10usize.saturating_sub(usize::try_from(offset).unwrap());
             Ok((vec![0; left.min(most)], left <= most))
         }
+
+        fn wake_at_change(&self, _: Weak<dyn Fn() + Send + Sync>) {}
     }
 
     impl Executor for Runs {
@@ -137,9 +142,10 @@ mod tests {
     fn idle_stream_closes_sooner_after_it_was_read_to_its_end() {
         let runs = Arc::new(Runs::default());
         let tails = LocalLogs::new(runs.clone());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let read = |offset, most| {
-            let piece =
-                tails.answer(&StreamRequest { task: 1, epoch: 1, offset, most, ..Default::default() });
+            let ask = StreamRequest { task: 1, epoch: 1, offset, most, ..Default::default() };
+            let piece = runtime.block_on(tails.answer(&ask));
             (piece.data.len(), piece.ended, piece.unknown)
         };
         let open = || Arc::strong_count(&runs.open) - 1;

@@ -2,6 +2,7 @@
 //! and any other server asks a worker.
 
 pub mod items;
+pub mod live_output;
 pub mod local_executor;
 pub mod messages;
 pub mod read_list;

@@ -12,8 +12,7 @@ use futures_util::stream;
 use grey_agent::{OutputStream, Tail};
 use grey_api::{ErrorCode, Problem};
 use grey_core::{AttemptId, TaskId};
-use grey_node::attempts::StreamId;
-use grey_node::spawn::spawn_blocking;
+use grey_node::attempts::{StreamId, live_output};
 use grey_proof::Digest;
 use grey_server::auth::Principal;
 use grey_server::history::reports::LastReport;
@@ -27,10 +26,14 @@ use crate::open_stream::Session;
 use crate::query::Parameters;
 use crate::reply::{Refusal, typed, value};
 
-/// Poll interval of a followed stream without new data, and of a task that has not started. It doubles after
-/// each poll, up to `MAX_POLL_INTERVAL`.
+/// Poll interval of a task that has not started, and of a stream whose worker does not wait for new data. It
+/// doubles after each poll, up to `MAX_POLL_INTERVAL`.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// The longest wait for a wake-up from the writer of a followed stream.
+const WRITER_WAIT: Duration = Duration::from_secs(1);
+/// The least time between 2 pieces that are not full. The lines of a fast writer travel together.
+const MIN_PIECE_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a request without `follow` waits for the report of a cancelled attempt that has stopped.
 const STOP_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How much of a stream is read at once, in bytes.
@@ -167,16 +170,14 @@ enum Source {
 
 impl Source {
     /// The stream's data from `offset`, and whether the stream has ended. `None` if it cannot be read any more.
-    async fn read(&self, offset: u64) -> std::io::Result<Option<(Bytes, bool)>> {
+    async fn read(&self, offset: u64, wait: Duration) -> std::io::Result<Option<(Bytes, bool)>> {
         match self {
             Source::Here(tail) => {
-                let source = tail.clone();
-                let read = spawn_blocking(move || source.read(offset, PIECE_BYTES)).await;
-                let read = read.unwrap_or_else(|error| Err(std::io::Error::other(error)));
+                let read = live_output::read(tail.clone(), offset, PIECE_BYTES, wait).await;
                 read.map(|(piece, is_end)| Some((Bytes::from(piece), is_end)))
             }
             Source::There(streams, worker, id) => {
-                streams.read(worker, *id, offset, u32::try_from(PIECE_BYTES).unwrap_or(u32::MAX)).await
+                streams.read(worker, *id, offset, u32::try_from(PIECE_BYTES).unwrap_or(u32::MAX), wait).await
             }
         }
     }
@@ -195,7 +196,8 @@ async fn running(node: &Node, task: TaskId, stream: OutputStream) -> Result<Opti
         (Some(executor), _) => executor.tail(id.attempt, stream).map(Source::Here),
         (None, Some(streams)) => {
             // The worker may not have started the attempt yet, or may have finished it.
-            let known = streams.read(&worker, id, 0, 0).await.is_ok_and(|read| read.is_some());
+            let known =
+                streams.read(&worker, id, 0, 0, Duration::ZERO).await.is_ok_and(|read| read.is_some());
             known.then(|| Source::There(streams.clone(), worker, id))
         }
         (None, None) => None,
@@ -243,39 +245,61 @@ async fn kept(
     Ok(of(attempt.found.epoch, serve(node, &facts, Class::Logs, content, offset).await?))
 }
 
+/// A reader of a running attempt's stream.
+struct Reader {
+    source: Source,
+    offset: u64,
+    has_ended: bool,
+    /// With a session, it follows the stream until its end.
+    session: Option<Session>,
+    next_read: Instant,
+}
+
+impl Reader {
+    async fn next(&mut self) -> std::io::Result<Option<Bytes>> {
+        if self.has_ended {
+            return Ok(None);
+        }
+        let mut interval = MIN_POLL_INTERVAL;
+        loop {
+            if self.next_read > Instant::now() {
+                tokio::time::sleep_until(self.next_read.into()).await;
+            }
+            let mut wait = Duration::ZERO;
+            if let Some(session) = &mut self.session {
+                session.check().map_err(std::io::Error::other)?;
+                wait = WRITER_WAIT;
+            }
+            let asked = Instant::now();
+            let gone = || std::io::Error::other("the worker does not answer any more");
+            let read = self.source.read(self.offset, wait).await.and_then(|read| read.ok_or_else(gone));
+            // The client asks again, and gets the next attempt or the stored output of this one.
+            let (piece, is_end) =
+                read.inspect_err(|error| tracing::warn!(%error, "following a stream of output failed"))?;
+            self.has_ended = is_end;
+            if !piece.is_empty() {
+                self.offset += piece.len() as u64;
+                if piece.len() < PIECE_BYTES && self.session.is_some() {
+                    self.next_read = Instant::now() + MIN_PIECE_INTERVAL;
+                }
+                return Ok(Some(piece));
+            }
+            if is_end || self.session.is_none() {
+                return Ok(None);
+            }
+            self.next_read = asked + interval;
+            interval = later(interval);
+        }
+    }
+}
+
 /// The stream's data from `offset`. With a session, the body follows the stream until its end.
 fn pieces(monitoring: &Arc<Monitoring>, source: Source, offset: u64, session: Option<Session>) -> Body {
+    let reader = Reader { source, offset, has_ended: false, session, next_read: Instant::now() };
     // An open response keeps the node from being idle.
     let open = monitoring.activity.enter();
-    let begin = (source, offset, false, (session, open));
-    Body::from_stream(stream::unfold(begin, move |(source, mut offset, ended, mut held)| async move {
-        if ended {
-            return None;
-        }
-        let mut wait = MIN_POLL_INTERVAL;
-        loop {
-            if let Some(Err(problem)) = held.0.as_mut().map(Session::check) {
-                return Some((Err(std::io::Error::other(problem)), (source, offset, true, held)));
-            }
-            let gone = || std::io::Error::other("the worker does not answer any more");
-            let (piece, is_end) = match source.read(offset).await.and_then(|read| read.ok_or_else(gone)) {
-                Ok(read) => read,
-                Err(error) => {
-                    // The client asks again, and gets the next attempt or the stored output of this one.
-                    tracing::warn!(%error, "following a stream of output failed");
-                    return Some((Err(error), (source, offset, true, held)));
-                }
-            };
-            if piece.is_empty() {
-                if is_end || held.0.is_none() {
-                    return None;
-                }
-                tokio::time::sleep(wait).await;
-                wait = later(wait);
-                continue;
-            }
-            offset += piece.len() as u64;
-            return Some((Ok(piece), (source, offset, is_end, held)));
-        }
+    Body::from_stream(stream::try_unfold((reader, open), |(mut reader, open)| async move {
+        let piece = reader.next().await?;
+        Ok::<_, std::io::Error>(piece.map(|piece| (piece, (reader, open))))
     }))
 }

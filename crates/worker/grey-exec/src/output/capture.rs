@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use grey_agent::{Captured, Tail};
 use grey_core::limits::INLINE_OUTPUT_BYTES;
@@ -36,6 +36,16 @@ struct State {
     file: Option<Arc<File>>,
     size_bytes: u64,
     ended: bool,
+    /// The readers that wait for a change.
+    waiting: Vec<Weak<dyn Fn() + Send + Sync>>,
+}
+
+impl State {
+    fn wake_readers(&mut self) {
+        for wake in self.waiting.drain(..).filter_map(|wake| wake.upgrade()) {
+            wake();
+        }
+    }
 }
 
 impl Brought {
@@ -53,7 +63,9 @@ impl Brought {
 
     /// Marks the end of the stream.
     pub(crate) fn end(&self) {
-        self.state().ended = true;
+        let mut state = self.state();
+        state.ended = true;
+        state.wake_readers();
     }
 }
 
@@ -70,6 +82,12 @@ impl Tail for Brought {
         }
         let is_last = piece.len() as u64 == left;
         Ok((piece, ended && is_last))
+    }
+
+    fn wake_at_change(&self, wake: Weak<dyn Fn() + Send + Sync>) {
+        let waiting = &mut self.state().waiting;
+        waiting.retain(|other| other.strong_count() > 0);
+        waiting.push(wake);
     }
 }
 
@@ -178,7 +196,9 @@ impl Capture {
         let taken = move_over(pipe, &file, size_bytes, most)?;
         if let Taken::Bytes(count) = taken {
             // Readers see new bytes once the size includes them.
-            self.brought.state().size_bytes = size_bytes.saturating_add(count);
+            let mut state = self.brought.state();
+            state.size_bytes = size_bytes.saturating_add(count);
+            state.wake_readers();
         }
         Ok(taken)
     }
@@ -200,6 +220,7 @@ impl Capture {
         let (file, size_bytes) = {
             let mut state = self.brought.state();
             state.ended = true;
+            state.wake_readers();
             (state.file.clone(), state.size_bytes)
         };
         let Some(file) = file else { return Ok(Captured::Inline(Vec::new())) };

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use grey_agent::{StreamOrder, Tail};
 use grey_core::limits::STREAM_ORDER_BYTES;
@@ -95,5 +95,10 @@ impl Tail for Combined {
             piece.extend(part);
         }
         Ok((piece, false))
+    }
+
+    fn wake_at_change(&self, wake: Weak<dyn Fn() + Send + Sync>) {
+        self.stdout.wake_at_change(wake.clone());
+        self.stderr.wake_at_change(wake);
     }
 }

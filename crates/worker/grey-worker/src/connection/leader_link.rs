@@ -15,7 +15,7 @@ use grey_node::attempts::messages::WorkerMessage;
 use grey_node::blobs::Blobs;
 use grey_node::membership::{RenewalCall, ServerPlace};
 use grey_node::node_client::{Dialled, NotTaken, RemovalCheck, Servers, say};
-use grey_node::spawn::{spawn_blocking, spawn_future};
+use grey_node::spawn::spawn_future;
 use grey_proof::Digest;
 use grey_wire::{
     CheckRequest, ExecPiece, ExecRequest, StreamRequest, WorkReply, WorkRequest, decode_to_worker,
@@ -327,16 +327,16 @@ fn said_first(
     both.take_while(|message| core::future::ready(message.is_some())).filter_map(core::future::ready)
 }
 
-/// Reads an output stream on a blocking thread. Servers limit the number of unanswered requests.
+/// Reads an output stream in the background. Servers limit the number of unanswered requests.
 fn answer_about_stream(
     tails: Arc<LocalLogs>,
     answers: tokio::sync::mpsc::Sender<WorkRequest>,
     ask: StreamRequest,
 ) {
-    spawn_blocking(move || {
-        let answer = request(work_request::Message::StreamPiece(tails.answer(&ask)));
+    spawn_future(async move {
+        let answer = request(work_request::Message::StreamPiece(tails.answer(&ask).await));
         // A connection that has ended needs no answer.
-        drop(answers.blocking_send(answer));
+        drop(answers.send(answer).await);
     });
 }
 

@@ -137,6 +137,9 @@ pub struct StreamRequest {
     /// Whether it requests both streams in their order.
     #[prost(bool, tag = "7")]
     pub combined: bool,
+    /// The time for which the worker may wait while the stream has nothing new.
+    #[prost(uint32, tag = "8")]
+    pub wait_ms: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StreamPiece {
