@@ -42,3 +42,18 @@ fn tail_prints_the_last_lines_as_tail_does() {
     }
     user.prints("grey logs -f -n 2 t1", "20000\nend");
 }
+
+#[test]
+fn logs_of_many_tasks_are_those_of_a_loop_whatever_their_sizes() {
+    let user = Author::new();
+    // The logs are empty, within the result, short and long. One task outlasts those after it.
+    let script =
+        "test $1 = 33 && sleep 1; seq $(($1 % 4 * $1 * $1)); test $(($1 % 5)) != 0 || echo error $1 >&2\n";
+    user.write("p.sh", script);
+    user.exits(0, "git init -q; for n in $(seq 140); do sh p.sh $n; done >../out 2>../errors");
+    user.exits(0, "seq 140 | grey -q map sh p.sh 2>../seen | cmp - ../out; cmp ../seen ../errors");
+    user.exits(0, "grey -q job logs j1 2>../seen | cmp - ../out; cmp ../seen ../errors");
+    user.exits(0, "sort ../out ../errors >../all; grey -q job logs j1 2>&1 | sort | cmp - ../all");
+    user.exits(0, "for n in $(seq 140); do sh p.sh $n | tail -n 2; done >../ends");
+    user.exits(0, "grey -q job logs --tail 2 j1 | cmp - ../ends");
+}

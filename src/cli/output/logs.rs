@@ -1,20 +1,30 @@
 //! The output streams of tasks: all of a stream, or as it is written.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use grey_api::{Client, Problem, StreamName, TaskResult, TaskStatus, calls};
+use grey_api::{Client, Problem, StreamName, TaskStatus, calls};
 use grey_client::Reporter;
 use grey_client::connection::names::Selection;
 use grey_client::connection::retry::BROKEN_RETRIES;
 use grey_client::connection::stop_signals::interrupts_while_printing;
 use grey_client::error::{Error, INTERRUPTED};
 use grey_client::results::expired::Expired;
-use grey_client::results::last_lines::start_of_last_lines;
-use grey_client::results::task_results::task_page;
+use grey_client::results::last_lines::{last_lines, start_of_last_lines};
+use grey_client::results::short_logs;
 use grey_client::waiting::logs::{LogEvent, LogFollower};
 
 use super::Output;
 use super::streams::streams_are_joined;
+
+/// The tasks whose short logs are fetched before the first of them is printed.
+const TASKS_AHEAD: usize = 500;
+/// The tasks that a follower of a job lists at first, and the bounds of that number.
+const FIRST_LISTED: u64 = 128;
+const MIN_LISTED: u64 = 16;
+const MAX_LISTED: u64 = 500;
+const MIN_LISTING_INTERVAL: Duration = Duration::from_millis(40);
+/// A task of a job is followed live only if it has not finished after this time.
+const SHORT_TASK_MS: u64 = 100;
 
 /// A stream of a task, and the stream of this process on which it is printed.
 #[derive(Debug, Clone, Copy)]
@@ -50,14 +60,6 @@ impl Route {
         ]
     }
 
-    fn size_bytes(self, result: &TaskResult) -> u64 {
-        match self.from {
-            StreamName::Stdout => result.stdout.size_bytes,
-            StreamName::Stderr => result.stderr.size_bytes,
-            StreamName::Combined => result.stdout.size_bytes + result.stderr.size_bytes,
-        }
-    }
-
     fn print(self, bytes: &[u8], output: &Output) -> Result<(), Error> {
         if self.is_for_stderr {
             output.error_bytes(bytes);
@@ -76,8 +78,10 @@ impl Route {
         let Some(lines) = self.tail else { return Ok(None) };
         let status = client.call(calls::get_task(task)).await?;
         let number = attempt.unwrap_or(status.attempt);
-        let size_bytes =
-            status.result.filter(|result| result.attempt == number).map(|result| self.size_bytes(&result));
+        let size_bytes = status
+            .result
+            .filter(|result| result.attempt == number)
+            .map(|result| short_logs::size_bytes(&result, self.from));
         let logs = calls::get_task_logs(task).stream(self.from).attempt(attempt);
         match start_of_last_lines(client, logs, size_bytes, lines).await {
             Ok(offset) => Ok(Some((number, offset))),
@@ -152,27 +156,54 @@ async fn copy_stream(
     Ok(())
 }
 
-/// Prints streams of one of several tasks. Skips a task without output.
-pub async fn print_one_of_many(
+/// Prints streams of several tasks, one task after another. Skips a task without output.
+async fn print_many(
     client: &Client,
-    task: &TaskStatus,
+    tasks: &[&TaskStatus],
     routes: &[Route],
     expired: &Expired,
     output: &Output,
 ) -> Result<(), Error> {
-    let of_result = task.result.as_ref().filter(|result| result.attempt == task.attempt);
-    for route in routes {
-        let size_bytes = of_result.map(|result| route.size_bytes(result));
-        // Without a result, a task that has run can still have output.
-        if size_bytes == Some(0) || task.attempt == 0 || expired.is_deleted() {
-            continue;
+    let streams = Vec::from_iter(routes.iter().map(|route| route.from));
+    for tasks in tasks.chunks(TASKS_AHEAD) {
+        if expired.is_deleted() {
+            break;
         }
-        match print_stream(client, &task.id, *route, None, output).await {
-            Err(error) if matches!(error.code, Some("not_found" | "not_ended")) => {}
-            printed => expired.tolerate(printed)?,
+        let mut fetched = short_logs::fetch(client, tasks, &streams).await.into_iter();
+        for task in tasks {
+            for route in routes {
+                match fetched.next().flatten() {
+                    Some(log) if log.is_empty() => {}
+                    Some(log) => {
+                        route.print(route.tail.map_or(&log, |lines| last_lines(&log, lines)), output)?
+                    }
+                    // Without a result, a task that has run can still have output.
+                    None if task.attempt == 0 || expired.is_deleted() => {}
+                    None => match print_stream(client, &task.id, *route, None, output).await {
+                        Err(error) if matches!(error.code, Some("not_found" | "not_ended")) => {}
+                        printed => expired.tolerate(printed)?,
+                    },
+                }
+            }
         }
     }
     Ok(())
+}
+
+/// Prints streams of some tasks of a job, as far as they are written.
+pub async fn print_selection(
+    client: &Client,
+    selection: &Selection,
+    routes: &[Route],
+    output: &Output,
+) -> Result<(), Error> {
+    let expired = Expired::default();
+    let mut pages = selection.pages(None);
+    while let Some(tasks) = pages.next(client).await? {
+        let selected = Vec::from_iter(tasks.iter().filter(|task| selection.has(task)));
+        print_many(client, &selected, routes, &expired, output).await?;
+    }
+    expired.finish()
 }
 
 /// Prints a stream while it is written, attempt after attempt. Only the first of several streams announces attempts.
@@ -235,9 +266,6 @@ fn has_all_output(task: &TaskStatus) -> bool {
     }
 }
 
-/// The time after which a list of tasks is requested again.
-const LIST_LIFETIME: Duration = Duration::from_secs(1);
-
 /// Prints streams of a job's tasks, one task after another, while they are written. Returns the exit status as
 /// [`follow`] does.
 pub async fn follow_job(client: &Client, job: &str, routes: &[Route], output: &Output) -> Result<u8, Error> {
@@ -254,44 +282,62 @@ pub async fn follow_selection(
     until_stopped(follow_tasks(client, selection, routes, output), output).await
 }
 
+/// Prints the selected tasks before the first one whose output is not all stored. Returns the place of that one.
+async fn print_finished(
+    client: &Client,
+    selection: &Selection,
+    tasks: &[TaskStatus],
+    routes: &[Route],
+    expired: &Expired,
+    output: &Output,
+) -> Result<usize, Error> {
+    let count = tasks.iter().take_while(|task| !selection.has(task) || has_all_output(task)).count();
+    let selected = Vec::from_iter(tasks.iter().take(count).filter(|task| selection.has(task)));
+    print_many(client, &selected, routes, expired, output).await?;
+    Ok(count)
+}
+
 async fn follow_tasks(
     client: &Client,
     selection: &Selection,
     routes: &[Route],
     output: &Output,
 ) -> Result<(), Error> {
-    let (mut from, expired) = (None, Expired::default());
+    let expired = Expired::default();
     if selection.set().has_reruns() {
-        for task in selection.set().tasks(client).await?.iter().filter(|task| selection.has(task)) {
-            if has_all_output(task) {
-                print_one_of_many(client, task, routes, &expired, output).await?;
-            } else {
-                follow_streams(client, &task.id, routes, output).await?;
-            }
+        let tasks = selection.set().tasks(client).await?;
+        let mut rest = tasks.as_slice();
+        loop {
+            let count = print_finished(client, selection, rest, routes, &expired, output).await?;
+            let Some([running, later @ ..]) = rest.get(count..) else { return expired.finish() };
+            follow_streams(client, &running.id, routes, output).await?;
+            rest = later;
         }
-        return expired.finish();
     }
+    let mut from = None;
+    let mut limit = FIRST_LISTED;
     loop {
-        let listed = Instant::now();
-        let list = client.call(task_page(&selection.job, None, from.as_deref())).await?;
-        let (mut tasks, mut next) = (list.tasks.into_iter(), list.next);
-        while let Some(task) = tasks.find(|task| selection.has(task)) {
-            if has_all_output(&task) {
-                print_one_of_many(client, &task, routes, &expired, output).await?;
-                continue;
-            }
-            follow_streams(client, &task.id, routes, output).await?;
-            // Many of the next tasks may have ended meanwhile. Only tasks with output need requests of their own then.
-            if listed.elapsed() >= LIST_LIFETIME
-                && let Some(following) = tasks.next()
-            {
-                next = Some(following.id);
-                break;
+        let next_listing = tokio::time::sleep(MIN_LISTING_INTERVAL);
+        let list =
+            client.call(calls::list_job_tasks(&selection.job).limit(limit).from(from.as_deref())).await?;
+        let count = print_finished(client, selection, &list.tasks, routes, &expired, output).await?;
+        // The tasks that still wait would be listed again and again.
+        limit = (4 * count as u64).clamp(MIN_LISTED, MAX_LISTED);
+        from = list.next;
+        if let Some([running, later @ ..]) = list.tasks.get(count..) {
+            if has_all_output(&client.call(calls::get_task(&running.id).wait_ms(SHORT_TASK_MS)).await?) {
+                // Further ones finish meanwhile, and one request brings the output of all.
+                if from.is_some() {
+                    next_listing.await;
+                }
+                from = Some(running.id.clone());
+            } else {
+                follow_streams(client, &running.id, routes, output).await?;
+                from = later.first().map(|task| task.id.clone()).or(from);
             }
         }
-        match next {
-            Some(next) => from = Some(next),
-            None => return expired.finish(),
+        if from.is_none() {
+            return expired.finish();
         }
     }
 }

@@ -98,6 +98,26 @@ async fn end_of_stdout(client: &Client, task: &TaskStatus) -> Result<Option<Stri
     }
 }
 
+/// The short outputs of those tasks that have finished, by their ids.
+pub async fn small_contents(
+    client: &Client,
+    tasks: impl Iterator<Item = &TaskStatus>,
+) -> Result<BTreeMap<String, SmallContent>, ClientError> {
+    let mut wanted: Vec<String> = tasks.filter(|task| task.ended()).map(|task| task.id.clone()).collect();
+    let mut contents = BTreeMap::new();
+    while !wanted.is_empty() {
+        let request = EndedTasksRequest { tasks: wanted.clone(), with_content: true };
+        let found = client.call(calls::list_ended_tasks(&request)).await?;
+        let before = wanted.len();
+        contents.extend(found.ended.into_iter().map(|task| (task.id, task.content.unwrap_or_default())));
+        wanted.retain(|task| !contents.contains_key(task));
+        if wanted.len() == before {
+            break;
+        }
+    }
+    Ok(contents)
+}
+
 /// A row for each task. Its columns follow from the rows.
 #[derive(Default)]
 pub struct ResultTable {
@@ -115,19 +135,7 @@ pub struct ResultTable {
 impl ResultTable {
     /// Adds tasks, and fetches the short outputs of those that have finished.
     pub async fn add_tasks(&mut self, client: &Client, tasks: Vec<TaskStatus>) -> Result<(), ClientError> {
-        let mut wanted: Vec<String> =
-            tasks.iter().filter(|task| task.ended()).map(|task| task.id.clone()).collect();
-        let mut contents = BTreeMap::new();
-        while !wanted.is_empty() {
-            let request = EndedTasksRequest { tasks: wanted.clone(), with_content: true };
-            let found = client.call(calls::list_ended_tasks(&request)).await?;
-            let before = wanted.len();
-            contents.extend(found.ended.into_iter().map(|task| (task.id, task.content.unwrap_or_default())));
-            wanted.retain(|task| !contents.contains_key(task));
-            if wanted.len() == before {
-                break;
-            }
-        }
+        let mut contents = small_contents(client, tasks.iter()).await?;
         let requests = Vec::from_iter(tasks.iter().map(|task| end_of_stdout(client, task)));
         let ends: Vec<Option<String>> =
             stream::iter(requests).buffered(CONCURRENT_LOGS).try_collect().await?;

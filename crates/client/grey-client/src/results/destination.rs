@@ -26,6 +26,8 @@ use crate::files::object_storage::Bucket;
 
 /// Objects that are written at the same time, and the bytes of each that are read at once.
 const CONCURRENT_OBJECTS: usize = 16;
+/// Tasks whose results go to object storage at the same time.
+const CONCURRENT_UPLOADS: usize = 8;
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// A directory, or a prefix.
@@ -166,6 +168,15 @@ impl Destination {
         }
     }
 
+    /// The number of tasks whose results are saved at the same time.
+    pub(super) fn concurrent_tasks(&self) -> usize {
+        match self {
+            Destination::Directory(..) => super::CONCURRENT_TASKS,
+            // Each upload holds its parts in memory.
+            Destination::Objects(..) => CONCURRENT_UPLOADS,
+        }
+    }
+
     /// A directory or prefix below this one.
     pub fn below(&self, name: &str) -> Destination {
         match self {
@@ -215,6 +226,10 @@ impl Destination {
         client: &Client,
         source: Call<Bytes, Q>,
     ) -> Result<(), Error> {
+        if (1..=super::MAX_SHORT_BYTES).contains(&expected.size_bytes) {
+            let bytes = client.call(source).await?;
+            return self.save(path, expected, stream::iter([Ok(bytes)]).boxed_local()).await;
+        }
         let mut retries = 0..BROKEN_RETRIES;
         loop {
             match self.save(path, expected, pieces_of(client.open(source.clone()).await?)).await {

@@ -16,9 +16,6 @@ use crate::error::Error;
 use crate::files::reading::digest_of;
 use crate::{NoticeKind, Reporter};
 
-/// Tasks whose results are fetched at the same time.
-const CONCURRENT_TASKS: usize = 8;
-
 /// Saves the results of a job's tasks. Only those in `state` count, if it is given. `listed` gets the tasks in the
 /// state in which they were saved. Content that has expired or was deleted is an error after all the rest is saved.
 pub async fn save_results(
@@ -40,7 +37,7 @@ pub async fn save_results(
         // A cancelled task will never have more.
         Ok((has_result || task.state != "cancelled").then_some(has_result && task.ended()))
     };
-    let saved = with_results(client, selection, state, reporter, save, listed).await?;
+    let saved = with_results(client, selection, state, to, reporter, save, listed).await?;
     if let Err(error) = expired.finish() {
         return Err(
             error.hint(format!("{to} has everything of {} task(s) that is still kept", saved.with_result))
@@ -75,7 +72,7 @@ pub async fn save_proofs(
         }
         Ok(Some(task.result.is_some()))
     };
-    let saved = with_results(client, &Selection::whole(job), None, reporter, save, drop).await?;
+    let saved = with_results(client, &Selection::whole(job), None, to, reporter, save, drop).await?;
     reporter
         .note(&format!("{} proof(s) in {to}, {} task(s) without a result", saved.with_result, saved.without));
     Ok(saved.with_result)
@@ -104,6 +101,7 @@ async fn with_results(
     client: &Client,
     selection: &Selection,
     state: Option<&str>,
+    to: &Destination,
     reporter: &dyn Reporter,
     save: impl AsyncFn(&TaskStatus) -> Result<Option<bool>, Error>,
     mut listed: impl FnMut(Vec<TaskStatus>),
@@ -113,7 +111,7 @@ async fn with_results(
     while let Some(mut tasks) = pages.next(client).await? {
         client.outlast_restarts();
         let saving = stream::iter(&tasks).map(|task| Ok::<_, Error>(save(task)));
-        let outcomes: Vec<_> = saving.try_buffer_unordered(CONCURRENT_TASKS).try_collect().await?;
+        let outcomes: Vec<_> = saving.try_buffer_unordered(to.concurrent_tasks()).try_collect().await?;
         for has_result in outcomes.into_iter().flatten() {
             *(if has_result { &mut saved.with_result } else { &mut saved.without }) += 1;
         }

@@ -41,3 +41,10 @@ pub async fn start_of_last_lines(
         window_bytes = window_bytes.saturating_mul(GROWTH);
     }
 }
+
+/// The last `lines` lines of a whole log.
+pub fn last_lines(log: &[u8], lines: u64) -> &[u8] {
+    let last =
+        log.split_inclusive(|byte| *byte == b'\n').rev().take(usize::try_from(lines).unwrap_or(usize::MAX));
+    log.split_at(log.len() - last.map(<[u8]>::len).sum::<usize>()).1
+}

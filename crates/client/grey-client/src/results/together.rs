@@ -16,9 +16,6 @@ use crate::connection::names::Selection;
 use crate::error::Error;
 use crate::{NoticeKind, Progress, Reporter, harmless};
 
-/// Tasks whose files are fetched at the same time.
-const CONCURRENT_TASKS: usize = 8;
-
 /// A result, with the path and the digest of each of its files.
 struct Listed {
     result: TaskResult,
@@ -98,7 +95,7 @@ pub async fn save_together(
     .await?;
     let is_alone = found.len() == 1;
     let listing = stream::iter(found).map(|result| Listed::of(client, result, is_alone));
-    let results: Vec<Listed> = listing.buffered(CONCURRENT_TASKS).try_collect().await?;
+    let results: Vec<Listed> = listing.buffered(super::CONCURRENT_TASKS).try_collect().await?;
     let files: u64 = results.iter().map(|one| count_of_files(&one.result)).sum();
     let shared = Shared::of(&results);
     let kept = (!shared.contested.is_empty()).then(|| to.for_conflicts()).transpose()?;
@@ -126,7 +123,7 @@ pub async fn save_together(
     }
     let saving = stream::iter(&downloads).map(|(to, result)| save_outputs(client, result, to));
     reporter
-        .during("fetching the results", saving.buffer_unordered(CONCURRENT_TASKS).try_collect::<()>())
+        .during("fetching the results", saving.buffer_unordered(to.concurrent_tasks()).try_collect::<()>())
         .await?;
     if files > 0 {
         reporter.note(&format!("{files} output file(s) in {to}"));

@@ -300,17 +300,10 @@ pub fn job(command: &JobCommand, target: &Target, output: &Output) -> Result<u8,
                 if *follow {
                     return logs::follow_selection(&client, selection, routes, output).await;
                 }
-                let expired = Expired::default();
-                let printing =
-                    every_task(&client, selection, None, async |task| match selection.has(&task) {
-                        true => logs::print_one_of_many(&client, &task, routes, &expired, output).await,
-                        false => Ok(()),
-                    });
                 tokio::select! {
-                    printed = printing => printed?,
-                    () = output.until_closed() => return Ok(0),
+                    printed = logs::print_selection(&client, selection, routes, output) => printed.map(|()| 0),
+                    () = output.until_closed() => Ok(0),
                 }
-                expired.finish().map(|()| 0)
             }
             JobCommand::Usage { .. } => super::job_usage::usage(&client, job, output).await,
             JobCommand::Verdicts(arguments) => {

@@ -26,9 +26,6 @@ use crate::connection::names::Selection;
 use crate::error::Error;
 use crate::{NoticeKind, Reporter, harmless};
 
-/// Tasks whose files are fetched at the same time.
-const CONCURRENT_TASKS: usize = 8;
-
 /// The origin of a job, as far as the command knows it.
 #[derive(Clone, Copy)]
 pub struct Pipeline<'a> {
@@ -191,7 +188,7 @@ impl<'a> Update<'a> {
         let saving = stream::iter(downloads.clone()).map(async |Download { directory, result, .. }| {
             expired.tolerate(save_outputs(client, result, &to.below(directory)).await)
         });
-        saving.buffer_unordered(CONCURRENT_TASKS).try_collect::<()>().await?;
+        saving.buffer_unordered(to.concurrent_tasks()).try_collect::<()>().await?;
         expired.finish().map(|()| downloads.map(|download| count_of_files(&download.result)).sum())
     }
 
