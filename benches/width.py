@@ -2,7 +2,7 @@
 """Times Grey's features against plain tools, or against a smaller case: benches/width.py GREY [GROUP...]
 
 Each group gets a new local cluster and random inputs. The sides of a row alternate, and their medians count. ROUNDS sets
-the number of rounds. It needs make, rsync and 6 GB of disk.
+the number of rounds. It needs curl, make, rsync and 6 GB of disk.
 """
 
 import asyncio
@@ -25,14 +25,14 @@ ONE_WAY_SECONDS = 0.010
 
 def shell(script: str, directory: Path | None = None) -> str:
     line = ["bash", "-o", "pipefail", "-ec", script]
-    ran = subprocess.run(
-        line, cwd=directory, stdin=subprocess.DEVNULL, capture_output=True, check=False
-    )
+    ran = subprocess.run(line, cwd=directory, stdin=subprocess.DEVNULL, capture_output=True, check=False)
     if ran.returncode != 0:
-        sys.exit(
-            f"`{script}` has failed: {ran.stderr.decode(errors='replace')[-2000:]}"
-        )
+        sys.exit(f"`{script}` has failed: {ran.stderr.decode(errors='replace')[-2000:]}")
     return ran.stdout.decode(errors="replace").strip()
+
+
+def print_ratio(name: str, first: float, second: float) -> None:
+    print(f"{name:68} {first:7.3f} s / {second:7.3f} s = {first / second:6.2f}", flush=True)
 
 
 def row(name: str, ours: str, base: str, before: str = "true") -> None:
@@ -44,21 +44,14 @@ def row(name: str, ours: str, base: str, before: str = "true") -> None:
             begun = time.perf_counter()
             shell(f"ROUND={number}; ({script}) >printed")
             times[script].append(time.perf_counter() - begun)
-    first = statistics.median(times[ours])
-    second = statistics.median(times[base])
-    print(
-        f"{name:68} {first:7.3f} s / {second:7.3f} s = {first / second:6.2f}",
-        flush=True,
-    )
+    print_ratio(name, statistics.median(times[ours]), statistics.median(times[base]))
 
 
 def write_files(directory: str, count: int, mean_bytes: int) -> None:
     for number in range(count):
         path = Path(directory, f"part{number // 128}", f"file{number}")
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(
-            random.randbytes(random.randint(mean_bytes // 2, mean_bytes * 3 // 2))
-        )
+        path.write_bytes(random.randbytes(random.randint(mean_bytes // 2, mean_bytes * 3 // 2)))
 
 
 def write_project(directory: str, files: int) -> None:
@@ -67,9 +60,7 @@ def write_project(directory: str, files: int) -> None:
     shell("git init -q; grey init -q; sync; sleep 3; grey run -q true", Path(directory))
 
 
-async def pass_on_late(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-) -> None:
+async def pass_on_late(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     pieces: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue()
 
     async def deliver() -> None:
@@ -98,9 +89,7 @@ def distant_port(port: int) -> int:
     async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await asyncio.sleep(2 * ONE_WAY_SECONDS)
         far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
-        await asyncio.gather(
-            pass_on_late(reader, far_writer), pass_on_late(far_reader, writer)
-        )
+        await asyncio.gather(pass_on_late(reader, far_writer), pass_on_late(far_reader, writer))
 
     loop = asyncio.new_event_loop()
     server = loop.run_until_complete(asyncio.start_server(relay, "127.0.0.1", 0))
@@ -114,17 +103,10 @@ def over_tcp() -> Iterator[tuple[str, str]]:
     port = random.randrange(20_000, 32_000)
     shell("grey down -q")
     with Path("server.log").open("w") as log:
-        server = subprocess.Popen(
-            ["grey", "dev", "--listen", f"127.0.0.1:{port}"], stdout=log, stderr=log
-        )
+        server = subprocess.Popen(["grey", "dev", "--listen", f"127.0.0.1:{port}"], stdout=log, stderr=log)
     try:
-        token = shell(
-            "timeout 30 sh -c 'until grep -o \"GREY_TOKEN=.*\" server.log; do sleep 0.1; done'"
-        )
-        near, far = (
-            f"export {token} GREY_ADDR=http://127.0.0.1:{one}"
-            for one in [port, distant_port(port)]
-        )
+        token = shell("timeout 30 sh -c 'until grep -o \"GREY_TOKEN=.*\" server.log; do sleep 0.1; done'")
+        near, far = (f"export {token} GREY_ADDR=http://127.0.0.1:{one}" for one in [port, distant_port(port)])
         yield near, far
     finally:
         server.terminate()
@@ -135,17 +117,11 @@ def distance() -> None:
     with over_tcp() as (near, far):
         for count in [50, 500]:
             write_files(f"in{count}", count, 1_000)
-            command = [
-                "sh",
-                "-c",
-                "echo $GREY_INDEX; head -c $((10000 + $$ % 20000)) /dev/urandom >$GREY_INDEX.bin",
-            ]
+            command = ["sh", "-c", "echo $GREY_INDEX; head -c $((10000 + $$ % 20000)) /dev/urandom >$GREY_INDEX.bin"]
             Path("job.toml").write_text(
                 f'version = 2\n[[task]]\nname = "a"\ncount = {count}\ncommand = {command}\noutputs = ["*.bin"]\n'
             )
-            job = shell(
-                f"{near}; grey submit -q job.toml --wait >printed; grey job list -q -o name --limit 1"
-            )
+            job = shell(f"{near}; grey submit -q job.toml --wait >printed; grey job list -q -o name --limit 1")
             scripts = {
                 "map wc": f"find in{count} -type f | grey map wc -c",
                 "job logs": f"grey job logs {job}",
@@ -154,11 +130,7 @@ def distance() -> None:
                 "job proof --out": f"grey job proof {job} --out $(mktemp -dp .)",
             }
             for name, script in scripts.items():
-                row(
-                    f"{name}, {count} tasks, 20 ms away / no distance",
-                    f"{far}; {script}",
-                    f"{near}; {script}",
-                )
+                row(f"{name}, {count} tasks, 20 ms away / no distance", f"{far}; {script}", f"{near}; {script}")
 
 
 def projects() -> None:
@@ -173,11 +145,7 @@ def projects() -> None:
             edit,
         )
     tasks = "seq 50 | grey map echo {}"
-    row(
-        "50 tasks in 20000 files / in 200 files",
-        f"cd p20000; {tasks}",
-        f"cd p200; {tasks}",
-    )
+    row("50 tasks in 20000 files / in 200 files", f"cd p20000; {tasks}", f"cd p200; {tasks}")
     for files in [200, 20_000]:
         copy = f"cp -r {shlex.quote(str(Path(f'p{files}/data').resolve()))}"
         empty = f"mkdir out{files}.$ROUND; cd out{files}.$ROUND; git init -q; grey init -q; sync"
@@ -195,41 +163,24 @@ def processes() -> None:
         Path("job.toml").write_text(
             f'version = 2\n[[task]]\nname = "a"\ncount = {count}\ncpu = 1\ncommand = ["true"]\n'
         )
-        row(
-            f"{count} true processes / xargs",
-            "grey submit job.toml --wait",
-            f"seq {count} | {xargs} true",
-        )
+        row(f"{count} true processes / xargs", "grey submit job.toml --wait", f"seq {count} | {xargs} true")
     for count in [200, 10_000]:
-        Path("rows.csv").write_text(
-            "rate,seed\n"
-            + "".join(f"{random.random()},{seed}\n" for seed in range(count))
-        )
+        Path("rows.csv").write_text("rate,seed\n" + "".join(f"{random.random()},{seed}\n" for seed in range(count)))
         Path("job.toml").write_text(
             'version = 2\n[[task]]\nname = "a"\neach = { csv = "rows.csv" }\ncommand = ["echo", "{rate}", "{seed}"]\n'
         )
-        row(
-            f"sweep of {count} rows / xargs",
-            "grey submit job.toml --wait",
-            f"{xargs} echo <rows.csv",
-        )
+        row(f"sweep of {count} rows / xargs", "grey submit job.toml --wait", f"{xargs} echo <rows.csv")
         write_files(f"in{count}", count, 1_000)
         shell(f"find in{count} -type f >list; sync; sleep 3")
         ours = f"grey map --results out{count}.$ROUND gzip {{}} <list"
-        row(
-            f"map --results gzip of {count} files / xargs",
-            ours,
-            f"{xargs} gzip -kf <list",
-        )
+        row(f"map --results gzip of {count} files / xargs", ours, f"{xargs} gzip -kf <list")
 
 
 def logs() -> None:
     tasks = []
     for size in ["1M", "1000M"]:
         writer = f"base64 /dev/urandom | head -c {size}"
-        tasks.append(
-            shell(f"grey run -q --detach --output-limit 2GiB sh -c '{writer}'")
-        )
+        tasks.append(shell(f"grey run -q --detach --output-limit 2GiB sh -c '{writer}'"))
         shell(f"grey task wait -q {tasks[-1]}")
     small, large = (f"grey logs --tail 10 {task}" for task in tasks)
     begun = time.perf_counter()
@@ -238,22 +189,14 @@ def logs() -> None:
     row("end of a log of 1 GB / of 1 MB", large, small)
 
     writer = "for n in $(seq 41); do date +%s.%N; sleep 0.$((100 + RANDOM % 200)); done"
-    with subprocess.Popen(
-        ["grey", "run", "-q", "bash", "-c", writer], stdout=subprocess.PIPE
-    ) as running:
+    with subprocess.Popen(["grey", "run", "-q", "bash", "-c", writer], stdout=subprocess.PIPE) as running:
         delays = [time.time() - float(line) for line in running.stdout or []]
     print(
         f"delay of a printed line: median {statistics.median(delays) * 1e3:.1f} ms, longest {max(delays) * 1e3:.1f} ms"
     )
     for lines in [10_000, 1_000_000]:
-        writer = (
-            f"awk 'BEGIN {{ for (n = 0; n < {lines}; n++) {{ print n; fflush() }} }}'"
-        )
-        row(
-            f"{lines} flushed lines / a pipe",
-            f"grey run -q {writer} | cat",
-            f"{writer} | cat",
-        )
+        writer = f"awk 'BEGIN {{ for (n = 0; n < {lines}; n++) {{ print n; fflush() }} }}'"
+        row(f"{lines} flushed lines / a pipe", f"grey run -q {writer} | cat", f"{writer} | cat")
 
 
 def chains() -> None:
@@ -268,18 +211,57 @@ def chains() -> None:
         Path("job.toml").write_text(job)
         Path("Makefile").write_text(rules)
         submit = f"grey submit job.toml --wait --results results{stages}"
-        row(
-            f"chain of {stages} stages / make",
-            submit,
-            "make",
-            "head -c 99 /dev/urandom >f0",
-        )
+        row(f"chain of {stages} stages / make", submit, "make", "head -c 99 /dev/urandom >f0")
         row("the same, all cached / make", submit, "make")
 
 
-GROUPS = {
-    group.__name__: group for group in [distance, projects, processes, logs, chains]
-}
+def tenants() -> None:
+    seconds = []
+    socket = Path(os.environ["GREY_DATA"], "grey.sock")
+    for count in [500, 5_000]:
+        # One process with one connection makes all requests.
+        common = f"url = http://localhost/v1/tenants\nunix-socket = {socket}\nfail\n"
+        requests = [f'{common}json = {{"name":"lab-{random.getrandbits(48):x}"}}\n' for _ in range(count)]
+        Path("requests").write_text("next\n".join(requests))
+        shell("grey down -q; rm -rf $GREY_DATA; grey run -q true")
+        begun = time.perf_counter()
+        shell("curl --silent --show-error --fail-early --config requests >printed")
+        seconds.append(time.perf_counter() - begun)
+    print_ratio("creating 5000 tenants / 500", seconds[1], seconds[0])
+
+
+@contextmanager
+def running(script: str) -> Iterator[None]:
+    with subprocess.Popen(["bash", "-c", f"exec {script} 2>>nodes.log"], stdout=subprocess.DEVNULL) as node:
+        try:
+            yield
+        finally:
+            node.terminate()
+
+
+def backups() -> None:
+    for count in [200, 5_000]:
+        address = f"127.0.0.1:{random.randrange(20_000, 32_000)}"
+        data = f"server{count}"
+        node = f"--name server --listen {address} --advertise {address}"
+        shell(f"grey cluster init -q --data-dir {data} {node}")
+        grey = f"GREY_ADDR=https://{address} GREY_CA={data}/ca.pem GREY_TOKEN=$(cat {data}/operator.token) grey"
+        command = ["sh", "-c", "head -c $((10000 + $$ % 20000)) /dev/urandom"]
+        Path("job.toml").write_text(f'version = 2\n[[task]]\nname = "a"\ncount = {count}\ncommand = {command}\n')
+        with running(f"grey server --data-dir {data} {node}"):
+            shell(f"for try in $(seq 100); do {grey} cluster token --role worker >token && break; sleep 0.1; done")
+            with running(f"grey worker --data-dir worker{count} --join {address} --join-token-file token"):
+                shell(f"{grey} tenant create lab; {grey} submit --tenant lab job.toml --wait")
+            tar = f"tar -cf all.tar -C {data} blobs; sync all.tar"
+            row(f"backup of {count} files / tar", f"{grey} cluster snapshot all.snapshot", tar, "rm -f all.*")
+            hashing = f"find {data}/blobs -type f | xargs sha256sum"
+            row(f"check of {count} files / sha256sum", f"{grey} cluster check", hashing)
+        restore = f"grey cluster restore all.snapshot --root-key {data}/root.key --data-dir {data}.$ROUND {node}"
+        tar = f"mkdir plain{count}.$ROUND; tar -xf all.tar -C plain{count}.$ROUND; sync -f ."
+        row(f"restore of {count} files / tar", restore, tar, "sync")
+
+
+GROUPS = {group.__name__: group for group in [distance, projects, processes, logs, chains, tenants, backups]}
 
 
 def main() -> None:
@@ -294,9 +276,7 @@ def main() -> None:
             for directory in ["bin", "home", "work"]:
                 Path(top, directory).mkdir()
             Path(top, "bin/grey").symlink_to(grey)
-            os.environ.update(
-                HOME=f"{top}/home", GREY_DATA=f"{top}/data", PATH=f"{top}/bin:{path}"
-            )
+            os.environ.update(HOME=f"{top}/home", GREY_DATA=f"{top}/data", PATH=f"{top}/bin:{path}")
             os.chdir(Path(top, "work"))
             try:
                 shell("grey run -q true")

@@ -102,28 +102,12 @@ impl MembershipView {
 
     /// Reads the view from a state.
     pub fn of(state: &State) -> MembershipView {
-        let tenant = |(id, tenant): (&TenantId, &grey_core::Tenant)| {
-            let entry = TenantEntry {
-                id: *id,
-                defaults: tenant.defaults,
-                least_isolation: state.least_isolation(*id),
-                weight_milli: tenant.weight_milli,
-                suspended: tenant.suspended,
-                enforces_ownership: state.enforces_ownership(Some(*id)),
-            };
-            (tenant.name.as_ref().to_owned(), entry)
-        };
         let policy = state.trust_policy().map_or(Digest::ZERO, TrustPolicyRow::digest);
         let appraised_under = |node: &Digest| state.appraisal_of(node).map_or(Digest::ZERO, |row| row.policy);
         let outdated = state.nodes().map(|row| row.node).filter(|node| appraised_under(node) != policy);
-        let aliases =
-            |id: TenantId| state.aliases_of(id).iter().map(move |alias| (alias.to_ascii_lowercase(), id));
-        MembershipView {
+        let mut view = MembershipView {
             outdated_appraisals: outdated.collect(),
-            aliases: state.tenants().keys().copied().flat_map(aliases).collect(),
             members: state.members().map(|(person, tenants)| (person.clone(), tenants.clone())).collect(),
-            tenants: state.tenants().iter().map(tenant).collect(),
-            tenant_names: state.tenants().iter().map(|(id, tenant)| (*id, tenant.name.clone())).collect(),
             tokens: state.tokens().map(|row| (row.id, row.clone())).collect(),
             logins: state.logins().clone(),
             token_persons: state.token_persons().clone(),
@@ -140,7 +124,27 @@ impl MembershipView {
             next_secrets_key: state.next_secrets_key().copied(),
             join_tokens: state.join_tokens().map(|row| (row.id, row.clone())).collect(),
             ..MembershipView::of_nodes(state.nodes().cloned())
+        };
+        for id in state.tenants().keys() {
+            view.add_tenant(state, *id);
         }
+        view
+    }
+
+    /// Adds a tenant of a state. A new one changes nothing else.
+    pub fn add_tenant(&mut self, state: &State, id: TenantId) {
+        let Some(tenant) = state.tenants().get(&id) else { return };
+        let entry = TenantEntry {
+            id,
+            defaults: tenant.defaults,
+            least_isolation: state.least_isolation(id),
+            weight_milli: tenant.weight_milli,
+            suspended: tenant.suspended,
+            enforces_ownership: state.enforces_ownership(Some(id)),
+        };
+        self.tenants.insert(tenant.name.as_ref().to_owned(), entry);
+        self.tenant_names.insert(id, tenant.name.clone());
+        self.aliases.extend(state.aliases_of(id).iter().map(|alias| (alias.to_ascii_lowercase(), id)));
     }
 
     /// A view without tenants and tokens.

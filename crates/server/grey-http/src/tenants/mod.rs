@@ -86,12 +86,17 @@ fn status(
     }
 }
 
-/// The tenants of a scope in the current state, sorted by name.
-async fn of_scope(node: &Node, scope: Visible) -> Result<Vec<TenantStatus>, Problem> {
+/// The tenants of a scope in the current state, sorted by name, or only the one with a name or alias.
+async fn of_scope(node: &Node, scope: Visible, name: Option<String>) -> Result<Vec<TenantStatus>, Problem> {
     let rate = node.admission.configured_rate;
     let found = node.live.control.read_linearizable(move |replica| {
         let state = replica.state();
-        let tenants = state.tenants().iter().filter(|(id, _)| scope.has(**id));
+        let tenants = match name.map(|name| state.tenant_called(&name)) {
+            None => state.tenants().range(..),
+            Some(Some(id)) => state.tenants().range(id..=id),
+            Some(None) => return Vec::new(),
+        };
+        let tenants = tenants.filter(|(id, _)| scope.has(**id));
         let mut found: Vec<_> = tenants.map(|(id, tenant)| status(state, *id, tenant, rate)).collect();
         let warning = std::cell::LazyCell::new(|| grey_server::views::sharing::guarantee_warning(state));
         let guarantees = found.iter_mut().filter_map(|tenant| tenant.quota.guarantee.as_mut());
@@ -104,7 +109,7 @@ async fn of_scope(node: &Node, scope: Visible) -> Result<Vec<TenantStatus>, Prob
 }
 
 pub(super) async fn named(node: &Node, principal: &Principal, name: &str) -> Result<TenantStatus, Refusal> {
-    let found = of_scope(node, principal.visible()).await?.into_iter().find(|tenant| tenant.is_called(name));
+    let found = of_scope(node, principal.visible(), Some(name.to_owned())).await?.pop();
     found.ok_or_else(|| Refusal(unknown_tenant(&node.live.membership(), principal, Some(name))))
 }
 
@@ -113,7 +118,7 @@ pub(crate) async fn list(
     State(node): State<Arc<Node>>,
     Extension(principal): Extension<Principal>,
 ) -> Result<Response, Refusal> {
-    json(&TenantList { tenants: of_scope(&node, principal.visible()).await? })
+    json(&TenantList { tenants: of_scope(&node, principal.visible(), None).await? })
 }
 
 /// `GET /v1/tenants/{name}`.

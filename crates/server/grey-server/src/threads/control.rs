@@ -6,7 +6,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::time::{Duration, Instant};
 
 use grey_core::{
-    Applied, Command, Effect, Event, EventKind, FromWorker, HistoryRecord, JobId, Rejection, TaskId, TenantId,
+    Answer, Applied, Command, Effect, Event, EventKind, FromWorker, HistoryRecord, JobId, Rejection, TaskId,
+    TenantId,
 };
 use grey_health::Level;
 use grey_node::attempts::messages::WorkerMessage;
@@ -493,7 +494,12 @@ impl Control {
             Ok(answer) => answer.is_routine(),
             Err(_) => true,
         };
-        if !routine || !self.wiring.membership.borrow().has_secrets_keys_of(self.server.state()) {
+        if let Ok(Answer::TenantCreated { tenant }) = applied.answer {
+            // A whole view for each of many new tenants would take quadratic time.
+            self.wiring
+                .membership
+                .send_modify(|view| Arc::make_mut(view).add_tenant(self.server.state(), tenant));
+        } else if !routine || !self.wiring.membership.borrow().has_secrets_keys_of(self.server.state()) {
             self.publish();
         }
         if let Err(Rejection::InternalBug { index, what }) = &applied.answer {
