@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Seek, Write};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use grey_api::{BlobRequest, Client, StorageCheck, StorageCheckRequest, calls};
 use grey_client::connection::session::{Target, connect};
@@ -19,7 +19,9 @@ use grey_store::SnapshotPart;
 
 use crate::cli::output::Output;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The bounds of the pause between 2 questions about a check. Within them, it is a tenth of the time so far.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `grey cluster check`.
 #[derive(clap::Args)]
@@ -120,6 +122,7 @@ impl Repair<'_> {
 }
 
 pub(super) async fn run_check(client: &Client, quick: bool) -> Result<StorageCheck, Error> {
+    let begun = Instant::now();
     let mut request = StorageCheckRequest { id: None, quick };
     loop {
         let check = client.call(calls::check_storage(&request)).await?;
@@ -127,7 +130,7 @@ pub(super) async fn run_check(client: &Client, quick: bool) -> Result<StorageChe
             return Ok(check);
         }
         request.id = Some(check.id);
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep((begun.elapsed() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
     }
 }
 

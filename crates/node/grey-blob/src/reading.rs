@@ -1,64 +1,75 @@
 //! Reads a blob from an offset on, and verifies it on the way.
 
 use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use grey_proof::{Digest, StreamDigest};
-use object_store::{GetResult, GetResultPayload};
+use tokio::task::spawn_blocking;
 
 use crate::error::BlobError;
 use crate::growing::READ_BYTES;
 use crate::resume_points::Recording;
+use crate::store::Pieces;
 use crate::sweep::Watch;
 
-/// The content of an open blob from `offset` on.
-pub(crate) fn verified(
-    opened: GetResult,
+/// A piece of a file, and the file unless that was its last piece.
+type Piece = (Bytes, Option<File>);
+
+fn read_piece(file: File) -> io::Result<Piece> {
+    let mut piece = Vec::with_capacity(READ_BYTES);
+    let is_full = (&file).take(READ_BYTES as u64).read_to_end(&mut piece)? == READ_BYTES;
+    Ok((piece.into(), is_full.then_some(file)))
+}
+
+/// A blob's length, and its content from `offset` on. A small one needs only 1 change of threads.
+pub(crate) async fn verified(
+    path: PathBuf,
     digest: Digest,
     offset: u64,
     watch: Arc<Watch>,
-) -> Result<BoxStream<'static, Result<Bytes, BlobError>>, BlobError> {
-    let size_bytes = opened.meta.size;
-    let (point, pieces) = match opened.payload {
-        GetResultPayload::File(mut file, _) => {
-            let point = watch.resume_points.before(&digest, offset);
-            if let Some((position, _)) = &point {
-                file.seek(SeekFrom::Start(*position))
-                    .map_err(BlobError::failed("read", format!("blob {digest}")))?;
-            }
-            (point, pieces_of(file))
-        }
-        GetResultPayload::Stream(pieces) => (None, pieces),
-    };
-    let recording = point.is_none().then(|| Recording::new(size_bytes));
+) -> Result<(u64, Pieces), BlobError> {
+    let point = watch.resume_points.before(&digest, offset);
+    let is_whole = point.is_none();
     let (position, hash) = point.unwrap_or_default();
+    let open = move || {
+        let mut file = File::open(path)?;
+        let size_bytes = file.metadata()?.len();
+        file.seek(SeekFrom::Start(position))?;
+        io::Result::Ok((size_bytes, read_piece(file)))
+    };
+    let (size_bytes, first) = match spawn_blocking(open).await.unwrap_or_else(|error| Err(error.into())) {
+        Ok(opened) => opened,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(BlobError::NotFound { digest }),
+        Err(error) => return Err(BlobError::failed("open", format!("blob {digest}"))(error)),
+    };
+    let recording = is_whole.then(|| Recording::new(size_bytes));
+    let pieces = pieces_from(first);
     let reading =
         Reading { digest, watch, pieces, hash: Some(hash), position, offset, recording, held: None };
-    Ok(stream::unfold(reading, Reading::next).boxed())
+    Ok((size_bytes, stream::unfold(reading, Reading::next).boxed()))
 }
 
-/// The library's own stream changes threads for every 8 KiB, which is slow on a busy machine.
-fn pieces_of(file: File) -> BoxStream<'static, object_store::Result<Bytes>> {
-    let read = |file: File| {
-        let mut piece = Vec::with_capacity(READ_BYTES);
-        let read = (&file).take(READ_BYTES as u64).read_to_end(&mut piece);
-        read.map(|read| (read > 0).then(|| (Bytes::from(piece), file)))
+fn pieces_from(first: io::Result<Piece>) -> BoxStream<'static, io::Result<Bytes>> {
+    let (first, file) = match first {
+        Ok((piece, file)) => (Ok(piece), file),
+        Err(error) => (Err(error), None),
     };
-    let next = move |file| async move {
-        let read = tokio::task::spawn_blocking(move || read(file)).await?;
-        read.map_err(|error| object_store::Error::Generic { store: "the disk", source: error.into() })
+    let next = async |file: Option<File>| match file {
+        Some(file) => spawn_blocking(move || read_piece(file)).await?.map(Some),
+        None => Ok(None),
     };
-    stream::try_unfold(file, next).boxed()
+    stream::iter([first]).chain(stream::try_unfold(file, next)).boxed()
 }
 
 /// A verified read in progress.
 struct Reading {
     digest: Digest,
     watch: Arc<Watch>,
-    pieces: BoxStream<'static, object_store::Result<Bytes>>,
+    pieces: BoxStream<'static, io::Result<Bytes>>,
     /// Taken when the stream has ended.
     hash: Option<StreamDigest>,
     /// The offset of the next piece of the file, and that of the first byte which is returned.

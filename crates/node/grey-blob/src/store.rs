@@ -505,14 +505,7 @@ impl BlobStore {
     /// A blob's length, and its content from `offset` on. The last piece comes only after the content has
     /// led to the digest. Otherwise the stream ends in [`BlobError::Damaged`].
     pub async fn reader(&self, digest: &Digest, offset: u64) -> Result<(u64, Pieces), BlobError> {
-        let digest = *digest;
-        let opened = self.store.get(&Location::from(relative(&digest))).await;
-        let opened = opened.map_err(|error| match error {
-            object_store::Error::NotFound { .. } => BlobError::NotFound { digest },
-            other => BlobError::failed("open", format!("blob {digest}"))(other),
-        })?;
-        let size_bytes = opened.meta.size;
-        Ok((size_bytes, verified(opened, digest, offset, self.watch.clone())?))
+        verified(self.path_of(digest), *digest, offset, self.watch.clone()).await
     }
 
     /// A blob's length, and its content within a range. Only a range with the whole blob is verified.

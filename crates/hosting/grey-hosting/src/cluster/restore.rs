@@ -1,11 +1,13 @@
 //! Backups, the files of `grey cluster snapshot`: header, check, and restore into a cluster's first server.
 
+use std::collections::BTreeMap;
 use std::fs::{DirEntry, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
-use grey_blob::BlobStore;
+use grey_blob::{BlobStore, SmallBlob};
 use grey_core::{Command, Entry, Recover, RecoverySource, Retained, SetRetention, State, limits};
 use grey_disk::{DirectoryDisk, DirectoryLock, Disk};
 use grey_node::blobs::{Bucket, Sender, record_place};
@@ -27,6 +29,9 @@ use crate::startup::runtime;
 
 /// The file of the blob that is being restored.
 const CONTENT_FILE: &str = "restoring.part";
+/// Blobs up to this size are stored in batches of this many.
+const MAX_SMALL_BYTES: usize = 128 << 10;
+const BATCH_BLOBS: usize = 512;
 const DAY_MS: u64 = 86_400_000;
 
 /// A cluster that was restored from a backup.
@@ -57,27 +62,53 @@ struct Restores<'a> {
     directory: &'a Path,
     disk: Arc<dyn Disk>,
     runtime: &'a tokio::runtime::Runtime,
-    blobs: BlobStore,
+    blobs: Arc<BlobStore>,
     bucket: Option<&'a Bucket>,
     restoring: Option<Restoring>,
-    content: Option<File>,
+    /// The blob that is being read: in memory while it is small, and then in a file.
+    small: Vec<u8>,
+    large: Option<File>,
+    /// Small blobs that are not stored yet. They share their syncs.
+    batch: BTreeMap<Digest, SmallBlob>,
+}
+
+impl Restores<'_> {
+    fn add_piece(&mut self, piece: &[u8]) -> std::io::Result<()> {
+        self.small.extend_from_slice(piece);
+        if self.large.is_none() && self.small.len() > MAX_SMALL_BYTES {
+            self.large = Some(File::create(self.directory.join(CONTENT_FILE))?);
+        }
+        if let Some(file) = &mut self.large {
+            file.write_all(&self.small)?;
+            self.small.clear();
+        }
+        Ok(())
+    }
+
+    fn store_batch(&mut self) -> Result<(), NodeError> {
+        let storing = self.blobs.clone().put_batch(core::mem::take(&mut self.batch), SystemTime::now());
+        self.runtime.block_on(storing)?.iter().try_for_each(|digest| self.move_to_bucket(digest))
+    }
+
+    fn move_to_bucket(&self, digest: &Digest) -> Result<(), NodeError> {
+        let Some(bucket) = self.bucket else { return Ok(()) };
+        self.runtime.block_on(bucket.put(&self.blobs, *digest, Sender::Server)).map_err(failed)?;
+        self.blobs.discard(digest)?;
+        Ok(())
+    }
 }
 
 impl Visitor for Restores<'_> {
     fn part(&mut self, part: &SnapshotPart) -> Result<(), NodeError> {
-        let path = self.directory.join(CONTENT_FILE);
         match part {
             SnapshotPart::Facts(facts) => {
                 let begun = Restoring::begin(&self.disk, &StorageOptions::default(), facts.clone());
                 self.restoring = Some(begun?);
             }
-            SnapshotPart::Content(_) => {
-                self.content = Some(File::create(&path).map_err(NodeError::io("write", path.display()))?);
-            }
+            SnapshotPart::Content(_) => self.small.clear(),
             SnapshotPart::Piece(piece) => {
-                if let Some(content) = &mut self.content {
-                    content.write_all(piece).map_err(NodeError::io("write", path.display()))?;
-                }
+                self.add_piece(piece)
+                    .map_err(NodeError::io("write", self.directory.join(CONTENT_FILE).display()))?;
             }
             part => {
                 if let Some(restoring) = &mut self.restoring {
@@ -89,18 +120,18 @@ impl Visitor for Restores<'_> {
     }
 
     fn content(&mut self, digest: &Digest, size_bytes: u64) -> Result<(), NodeError> {
-        self.content = None;
+        if self.large.take().is_none() {
+            self.batch.insert(*digest, SmallBlob::Bytes(core::mem::take(&mut self.small).into()));
+            return if self.batch.len() < BATCH_BLOBS { Ok(()) } else { self.store_batch() };
+        }
         let path = self.directory.join(CONTENT_FILE);
         self.runtime.block_on(self.blobs.put_file(&path, digest, size_bytes))?;
-        if let Some(bucket) = self.bucket {
-            self.runtime.block_on(bucket.put(&self.blobs, *digest, Sender::Server)).map_err(failed)?;
-            self.blobs.discard(digest)?;
-        }
+        self.move_to_bucket(digest)?;
         std::fs::remove_file(&path).map_err(NodeError::io("remove", path.display()))
     }
 
     fn damaged_content(&mut self) {
-        self.content = None;
+        self.large = None;
         // If it stays, it only takes space.
         drop(std::fs::remove_file(self.directory.join(CONTENT_FILE)));
     }
@@ -200,11 +231,19 @@ fn write_server(
     bucket.map_or(Ok(()), |bucket| record_place(directory, bucket.location()))?;
     let disk: Arc<dyn Disk> =
         Arc::new(DirectoryDisk::open(directory).map_err(NodeError::io("open", directory.display()))?);
-    let blobs = BlobStore::open(&directory.join("blobs"))?;
-    let (disk_of_parts, content) = (disk.clone(), None);
-    let mut restores =
-        Restores { directory, disk: disk_of_parts, runtime, blobs, bucket, restoring: None, content };
+    let mut restores = Restores {
+        directory,
+        disk: disk.clone(),
+        runtime,
+        blobs: Arc::new(BlobStore::open(&directory.join("blobs"))?),
+        bucket,
+        restoring: None,
+        small: Vec::new(),
+        large: None,
+        batch: BTreeMap::new(),
+    };
     walk(snapshot, &mut restores)?;
+    restores.store_batch()?;
     let Some(restoring) = restores.restoring else { return Err(damaged(snapshot, "the state is missing")) };
     let rows = restoring.rows().iter().map(|(key, value)| (key.as_slice(), value.as_slice()));
     let state = State::load(rows).map_err(|error| damaged(snapshot, &error.to_string()))?;

@@ -22,6 +22,10 @@ use crate::proofs::{Prover, issuers};
 use crate::retention::{Gathered, Needed, RetentionState, required_blobs};
 use crate::threads::{Pieces, SnapshotSource, stream};
 
+/// The blobs that are read with 1 change of threads, as far as they fit into these bytes.
+const BATCH_BLOBS: usize = 32;
+const BATCH_BYTES: u64 = 1 << 20;
+
 /// This server's copy of the cluster's data.
 #[derive(Clone)]
 pub struct ClusterSnapshots {
@@ -73,19 +77,30 @@ fn write(
     let mut required = required_blobs(&gathered, &snapshots.retention.applied.view(), wall_ms());
     required.extend(&live.blobs);
     let mut missing = 0;
-    for digest in named(snapshots, live, &gathered, &mut required, runtime)? {
+    let all = Vec::from_iter(named(snapshots, live, &gathered, &mut required, runtime)?);
+    for digests in all.chunks(BATCH_BLOBS) {
         if !has_content {
-            writer.content(&digest).map_err(text)?;
+            digests.iter().try_for_each(|digest| writer.content(digest)).map_err(text)?;
             continue;
         }
-        let Some((_, mut pieces)) = found(&digest, runtime.block_on(snapshots.blobs.reader(&digest, 0)))?
-        else {
-            missing += usize::from(required.contains(&digest));
-            continue;
-        };
-        writer.content(&digest).map_err(text)?;
-        while let Some(piece) = runtime.block_on(pieces.next()) {
-            writer.piece(&piece.map_err(|error| error.to_string())?).map_err(text)?;
+        let mut small =
+            runtime.block_on(snapshots.blobs.local.clone().get_batch(digests.to_vec(), BATCH_BYTES));
+        for digest in digests {
+            let pieces = match small.remove(digest) {
+                Some(bytes) => {
+                    Some(futures_util::stream::iter((!bytes.is_empty()).then_some(Ok(bytes))).boxed())
+                }
+                None => found(digest, runtime.block_on(snapshots.blobs.reader(digest, 0)))?
+                    .map(|(_, pieces)| pieces),
+            };
+            let Some(mut pieces) = pieces else {
+                missing += usize::from(required.contains(digest));
+                continue;
+            };
+            writer.content(digest).map_err(text)?;
+            while let Some(piece) = runtime.block_on(pieces.next()) {
+                writer.piece(&piece.map_err(|error| error.to_string())?).map_err(text)?;
+            }
         }
     }
     if missing > 0 {
