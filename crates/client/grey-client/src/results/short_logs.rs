@@ -24,7 +24,7 @@ pub fn final_result(task: &TaskStatus) -> Option<&TaskResult> {
     task.result.as_ref().filter(|result| task.ended() && result.attempt == task.attempt)
 }
 
-/// A stream from the content that came with its result. That does not have the order of 2 streams.
+/// A stream from the content that came with its result, which lacks the order of 2 streams.
 fn from_content(content: &SmallContent, result: &TaskResult, stream: StreamName) -> Option<Bytes> {
     let text = match stream {
         StreamName::Stdout => &content.stdout,
