@@ -227,7 +227,7 @@ groups:
         labels: { severity: warning, condition: pool_failing }
         annotations:
           summary: "The machines of an autoscaler's pool do not start, or lack what the pool promises."
-          description: "`grey doctor` has the details. Correct the pool or its image, and restart `grey autoscale`."
+          description: "`grey doctor` has the details. Correct the pool, its image or its partition. After a change of the pool, restart `grey autoscale`, or run `grey cluster up`."
       - alert: GreyWorkerOutvoted
         expr: >-
           max by (namespace) (grey_health_condition{condition="worker_outvoted"}) > 0

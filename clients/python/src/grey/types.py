@@ -1600,6 +1600,8 @@ class MachinePool(_MachinePool, total=False):
     failure: str | None
     # Its machines that are idle or starting. Waiting tasks fill them before new ones.
     machines: list[PoolMachine]
+    # The most machines that it can request as one, if its machines wait in a queue. A gang then gets all at once.
+    most_together: int | None
     # The owner of its workers.
     owner: str | None
 
@@ -1937,13 +1939,18 @@ class PoolMachine(_PoolMachine, total=False):
     starting: bool
 
 
-class PoolPlan(TypedDict):
-    """The machines of a pool that the waiting tasks need."""
-
+class _PoolPlan(TypedDict):
     # For each of the pool's `machines`, whether a waiting task would use it.
     needed: list[bool]
     # For each further machine, the resources that its tasks would use.
     new: list[WorkerShape]
+
+
+class PoolPlan(_PoolPlan, total=False):
+    """The machines of a pool that the waiting tasks need."""
+
+    # For each gang, the number of further machines that must start together. They come first in `new`.
+    together: list[int]
 
 
 class _Preemption(TypedDict):

@@ -181,7 +181,7 @@ conditions! {
         "After maintenance, run `grey node uncordon NAME`.";
     PoolFailing = "pool_failing", "pools", Warning, Cluster, Some(("GreyPoolIsFailing", 300)),
         "The machines of an autoscaler's pool do not start, or lack what the pool promises.",
-        "Correct the pool or its image, and restart `grey autoscale`.";
+        "Correct the pool, its image or its partition. After a change of the pool, restart `grey autoscale`, or run `grey cluster up`.";
     WorkerOutvoted = "worker_outvoted", "sampling", Critical, Cluster, Some(("GreyWorkerOutvoted", 300)),
         "Workers of other owners ran a worker's tasks again, and agree on different results.",
         "Read the evidence in `grey node checks`, and block the worker if it is at fault.";

@@ -43,6 +43,8 @@ pub struct Pool {
     pub is_for_devices: bool,
     /// Slurm's name for the type of its GPUs.
     pub gpu_type: Option<String>,
+    /// The most nodes of one allocation, if Slurm has fewer than `max`.
+    nodes: Option<u32>,
     /// The directory of a machine below which its worker keeps its files.
     pub work_dir: Option<String>,
     labels: BTreeMap<String, String>,
@@ -95,6 +97,7 @@ impl Pool {
                 || slurm::fixes_size(&slurm),
             is_for_devices: table.flag("devices_only").unwrap_or(false),
             gpu_type: table.parsed("gpu_type", |name| Ok(name.to_owned())),
+            nodes: table.decimal("nodes", count),
             work_dir: table.parsed("work_dir", |path| Ok(path.to_owned())),
             labels: table.spellings("labels"),
             tenants: table.words("tenants"),
@@ -113,6 +116,11 @@ impl Pool {
         };
         table.end();
         pool
+    }
+
+    /// The most machines of one allocation.
+    pub fn most_together(&self) -> Option<u32> {
+        self.slurm.is_some().then(|| self.nodes.unwrap_or(u32::MAX).min(self.max).max(1))
     }
 
     pub fn idle_ms(&self) -> u64 {
@@ -166,7 +174,11 @@ impl Pool {
                 self.work_dir.as_ref().is_none_or(|path| path.starts_with('/')),
                 "`work_dir` must be an absolute path on the machines",
             ),
-            (self.gpu_type.is_none() || self.slurm.is_some(), "`gpu_type` needs `slurm`"),
+            (
+                self.slurm.is_some() || (self.gpu_type.is_none() && self.nodes.is_none()),
+                "`gpu_type` and `nodes` need `slurm`",
+            ),
+            (self.nodes != Some(0), "`nodes` must be above 0"),
             (!self.worker.is_empty(), "`worker` must be a command, such as [\"grey\", \"worker\"]"),
             (
                 self.slurm.is_some() || !self.start.is_empty(),

@@ -71,7 +71,7 @@ pub fn stop_all(file: &Path) -> Result<(), Error> {
     let (config, machines) = open(file)?;
     for machine in &machines.all {
         let Some(pool) = config.pool(&machine.pool) else { continue };
-        provider::stop(pool, &machine.name).map_err(|error| Error::failed(error.to_string()))?;
+        provider::stop(pool, machine.job()).map_err(|error| Error::failed(error.to_string()))?;
     }
     let begun = Instant::now();
     loop {

@@ -32,6 +32,9 @@ pub struct Machine {
     /// The part of a node that was requested, unless it is all that the pool has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part: Option<Size>,
+    /// The name of the allocation that it shares with the other machines of a gang.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_job: Option<String>,
     /// The last word of Slurm on it.
     #[serde(skip)]
     pub progress: Option<String>,
@@ -79,6 +82,11 @@ pub fn is_lost_with_tasks(node: &NodeStatus) -> bool {
 }
 
 impl Machine {
+    /// The name of its allocation.
+    pub fn job(&self) -> &str {
+        self.shared_job.as_deref().unwrap_or(&self.name)
+    }
+
     pub fn size<'a>(&'a self, pool: &'a Pool) -> &'a Size {
         self.part.as_ref().unwrap_or(&pool.size)
     }

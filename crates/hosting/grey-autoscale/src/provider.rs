@@ -7,8 +7,10 @@ use crate::config::{Config, Pool};
 use crate::machines::Machine;
 use crate::slurm::{self, Allocation, Job, Request};
 
-/// Starts a machine, whose command gets the script as its standard input. Returns the progress so far.
-pub fn start(pool: &Pool, machine: &Machine, script: &str) -> Result<Option<String>, CommandError> {
+/// Starts a machine, whose command gets its script as standard input, or the machines of one allocation. Returns the
+/// progress so far.
+pub fn start(pool: &Pool, machines: &[(String, Machine)]) -> Result<Option<String>, CommandError> {
+    let Some((script, machine)) = machines.first() else { return Ok(None) };
     let Some(options) = &pool.slurm else { return run(&pool.start, &machine.name, script).map(|_| None) };
     let request = Request {
         size: machine.size(pool),
@@ -16,7 +18,7 @@ pub fn start(pool: &Pool, machine: &Machine, script: &str) -> Result<Option<Stri
         time_ms: pool.time_ms.unwrap_or(0),
         options,
     };
-    request.submit(&machine.name, script)
+    request.submit(machine.job(), &Vec::from_iter(machines.iter().map(|(script, _)| script.as_str())))
 }
 
 /// Stops a machine. It may have ended already, or never have started.
@@ -40,7 +42,7 @@ pub fn jobs(config: &Config, machines: &[Machine]) -> (BTreeMap<String, Job>, Ve
         if let Ok(listed) = listed {
             let forgotten =
                 || Job { allocation: Allocation::Abandoned, progress: "Slurm has no job for it".to_owned() };
-            found.insert(machine.name.clone(), listed.get(&machine.name).cloned().unwrap_or_else(forgotten));
+            found.insert(machine.name.clone(), listed.get(machine.job()).cloned().unwrap_or_else(forgotten));
         }
     }
     (found, clusters.into_values().filter_map(Result::err).collect())

@@ -29,6 +29,9 @@ pub struct Shape {
     pub owner: Option<String>,
     /// Whether only a task with devices is a reason to have the machine. Others can fill its gaps.
     pub is_for_devices: bool,
+    /// The most machines that its pool requests as one, if they wait in a queue. Single ones would start too far apart
+    /// for a gang.
+    pub most_together: Option<u32>,
     /// A recent worker of the same pool. It tells the isolation levels, the mounts and the GPU model, among others.
     pub sample: Option<Arc<Worker>>,
 }
@@ -58,6 +61,8 @@ pub struct PoolPlan {
     /// For each of [`PoolOffer::machines`], whether a task would use it.
     pub is_needed: Vec<bool>,
     pub new: Vec<MachineSize>,
+    /// For each gang, the number of new machines that must start together. They come first, and are equal.
+    pub together: Vec<u32>,
 }
 
 impl PoolPlan {
@@ -68,6 +73,7 @@ impl PoolPlan {
 }
 
 /// The room of a machine.
+#[derive(Clone)]
 struct Machine<'a> {
     shape: &'a Shape,
     free: Resources,
@@ -137,6 +143,15 @@ impl Shape {
         self.is_worth_starting(&demand.spec) && self.could_run(demand)
     }
 
+    /// The members of one gang that such a machine takes.
+    fn members_of_each(&self, spec: &TaskSpec) -> u64 {
+        Machine::of(self).room_for(spec).min(if is_distinct(spec) { 1 } else { u64::MAX })
+    }
+
+    fn machines_for_a_gang(&self, spec: &TaskSpec) -> u64 {
+        u64::from(spec.members()).div_ceil(self.members_of_each(spec).max(1))
+    }
+
     fn is_worth_starting(&self, spec: &TaskSpec) -> bool {
         !self.is_for_devices || !spec.devices.is_empty()
     }
@@ -149,6 +164,7 @@ impl Shape {
         };
         let is_described = |key| label_value(&self.labels, key).is_some();
         Machine::of(self).room_for(spec) > 0
+            && self.most_together.is_none_or(|most| self.machines_for_a_gang(spec) <= most.into())
             && spec.constraints.labels.iter().all(has)
             && spec.options.placement.as_ref().is_none_or(|rules| {
                 !rules.needs_named_workers(spec.members())
@@ -161,7 +177,7 @@ impl Shape {
             && self.sample_suits(spec)
     }
 
-    /// Whether the sample meets those needs of a task that do not depend on its size, its name or its labels.
+    /// Whether the sample meets those needs of a task that do not depend on its CPUs, its memory, its name or its labels.
     fn sample_suits(&self, spec: &TaskSpec) -> bool {
         let Some(sample) = &self.sample else { return true };
         let mut rest = spec.clone();
@@ -174,11 +190,12 @@ impl Shape {
             rest.options.gpu_model = None;
             rest.options.gpu_memory_bytes = None;
         }
-        sample.is_of_kind(&rest)
+        sample.is_of_kind(&rest) && spec.resources.disk_bytes <= sample.capacity.disk_bytes
     }
 }
 
 /// The tasks of a kind that have no machine yet.
+#[derive(Clone)]
 struct Unplaced<'a> {
     kind: &'a Demand,
     tasks: u64,
@@ -200,8 +217,20 @@ impl<'a> Unplaced<'a> {
     /// Whether the machines of a pool could run a whole gang of this kind.
     fn fits(&self, pool: &PoolOffer) -> bool {
         let spec = &self.kind.spec;
-        let of_each = if is_distinct(spec) { 1 } else { Machine::of(&pool.shape).room_for(spec) };
-        of_each.saturating_mul(pool.available.into()) >= spec.members().into()
+        pool.shape.members_of_each(spec).saturating_mul(pool.available.into()) >= spec.members().into()
+    }
+
+    /// Whether the new machines of such a gang are requested as one.
+    fn starts_together(&self, pool: &PoolOffer) -> bool {
+        pool.shape.most_together.is_some() && pool.shape.machines_for_a_gang(&self.kind.spec) > 1
+    }
+
+    fn place_on_all(&mut self, machines: &mut [Machine<'_>]) {
+        for machine in machines {
+            if self.tasks > 0 && machine.room_for(&self.kind.spec) > 0 && machine.shape.could_run(self.kind) {
+                self.place_on(machine);
+            }
+        }
     }
 
     fn place_on(&mut self, machine: &mut Machine<'_>) {
@@ -217,20 +246,44 @@ fn is_distinct(spec: &TaskSpec) -> bool {
 fn fill_existing(pool: &PoolOffer, unplaced: &mut [Unplaced<'_>]) -> Vec<bool> {
     let mut machines = Vec::from_iter(pool.machines.iter().map(Machine::of));
     for kind in unplaced.iter_mut().filter(|kind| kind.fits(pool)) {
-        for machine in &mut machines {
-            if kind.tasks > 0 && machine.room_for(&kind.kind.spec) > 0 && machine.shape.could_run(kind.kind) {
-                kind.place_on(machine);
-            }
+        let mut later = 0;
+        if pool.shape.most_together.is_some() {
+            // A part of a gang would keep its machines idle while the rest waits in the queue.
+            let mut trial = kind.clone();
+            trial.place_on_all(&mut machines.clone());
+            later = trial.tasks + (kind.tasks - trial.tasks) % u64::from(kind.kind.spec.members()).max(1);
         }
+        kind.tasks -= later;
+        kind.place_on_all(&mut machines);
+        kind.tasks += later;
     }
     machines.iter().map(|machine| machine.has_tasks).collect()
+}
+
+/// Gives new machines of their own to the gangs that need several of a pool at once.
+fn add_gangs(pool: &PoolOffer, plan: &mut PoolPlan, unplaced: &mut [Unplaced<'_>]) {
+    for kind in unplaced.iter_mut().filter(|kind| kind.starts_together(pool) && pool.shape.takes(kind.kind)) {
+        let members = u64::from(kind.kind.spec.members());
+        let count = u32::try_from(pool.shape.machines_for_a_gang(&kind.kind.spec)).unwrap_or(u32::MAX);
+        let mut machine = Machine::of(&pool.shape);
+        machine.take(&kind.kind.spec, members.div_ceil(count.into()));
+        while kind.tasks >= members && plan.machines() + count as usize <= pool.available as usize {
+            kind.tasks -= members;
+            plan.new.extend(core::iter::repeat_n(machine.used(), count as usize));
+            plan.together.push(count);
+        }
+    }
 }
 
 /// Places tasks on at most `most` new machines of a pool.
 fn fill_new(pool: &PoolOffer, most: usize, unplaced: &mut [Unplaced<'_>]) -> Vec<MachineSize> {
     let mut machines = Vec::new();
     for kind in unplaced {
-        if kind.tasks == 0 || !kind.fits(pool) || !pool.shape.could_run(kind.kind) {
+        if kind.tasks == 0
+            || !kind.fits(pool)
+            || kind.starts_together(pool)
+            || !pool.shape.could_run(kind.kind)
+        {
             continue;
         }
         for machine in &mut machines {
@@ -253,11 +306,12 @@ pub fn plan_machines(demand: &[Demand], pools: &[PoolOffer]) -> Vec<PoolPlan> {
     unplaced.sort_by_key(|one| core::cmp::Reverse((one.kind.spec.devices.len(), one.kind.spec.resources)));
     let mut plans = Vec::new();
     for pool in pools {
-        plans.push(PoolPlan { is_needed: fill_existing(pool, &mut unplaced), new: Vec::new() });
+        plans.push(PoolPlan { is_needed: fill_existing(pool, &mut unplaced), ..PoolPlan::default() });
     }
     for (pool, plan) in pools.iter().zip(&mut plans) {
+        add_gangs(pool, plan, &mut unplaced);
         let most = (pool.available as usize).saturating_sub(plan.machines());
-        plan.new = fill_new(pool, most, &mut unplaced);
+        plan.new.extend(fill_new(pool, most, &mut unplaced));
     }
     plans
 }

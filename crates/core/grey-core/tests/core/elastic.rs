@@ -279,3 +279,26 @@ fn task_that_is_prefetched_behind_another_is_still_demand() {
     assert_eq!(state.workers()[&worker].held, 2);
     assert_eq!(demand(&state).iter().map(|kind| kind.tasks).collect::<Vec<_>>(), [1]);
 }
+
+#[test]
+fn gang_gets_all_of_its_machines_in_one_request_and_keeps_none_that_is_not_enough() {
+    use grey_core::{PoolOffer, plan_machines};
+    let node = Shape { cpu_millicores: 4_000, memory_bytes: 1 << 30, ..Shape::default() };
+    for (members, existing, expected) in [
+        (4, 0, (vec![], vec![4], vec![])),
+        (6, 0, (vec![], vec![3, 3], vec![2])),
+        (6, 1, (vec![false], vec![3, 3], vec![2])),
+        (6, 2, (vec![true, true], vec![], vec![])),
+        (13, 0, (vec![], vec![], vec![])),
+    ] {
+        let (mut state, _) = founded_at_newest();
+        let mut spec = of_cores(1);
+        spec.options.gang = Some(members);
+        submit_as(&mut state, 2, spec, members);
+        let shape = Shape { most_together: Some(3), ..node.clone() };
+        let pool = PoolOffer { shape, machines: vec![node.clone(); existing], available: 9 };
+        let plan = plan_machines(&demand(&state), &[pool]).remove(0);
+        let cpus = Vec::from_iter(plan.new.iter().map(|size| size.cpu_millicores / 1_000));
+        assert_eq!((plan.is_needed, cpus, plan.together), expected, "{members} {existing}");
+    }
+}

@@ -1,7 +1,7 @@
 //! Asks the cluster which machines the waiting tasks would use. Starts the missing ones, and gives back those that are
 //! in the way or not needed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use grey_api::{
@@ -94,6 +94,7 @@ impl Autoscaler<'_> {
                 starting: census.starting(),
                 failure: record.failure(census.starting(), now),
                 devices_only: pool.is_for_devices,
+                most_together: pool.most_together(),
                 machines: census.free.iter().map(|free| free.offer.clone()).collect(),
             });
         }
@@ -114,8 +115,19 @@ impl Autoscaler<'_> {
             let most_starting = self.record(&pool.name).most_starting(pool, Instant::now());
             let beyond_max = count(&plan.new).saturating_sub(pool.max.saturating_sub(census.all));
             self.release(census, &plan, if most_starting > 0 { beyond_max } else { 0 }).await?;
-            let number = census.to_start(pool, count(&plan.new), most_starting);
-            self.start(pool, number, &plan.new, census, servers).await?;
+            let mut single = plan.new.as_slice();
+            for number in plan.together {
+                let Some((gang, rest)) = single.split_at_checked(number as usize) else { break };
+                single = rest;
+                if census.starting() < most_starting && census.all + number <= pool.max {
+                    let machines = self.prepare(pool, gang.iter().map(Some), 0, servers).await?;
+                    self.start(pool, vec![sharing_a_job(machines)], census).await?;
+                }
+            }
+            let number = census.to_start(pool, count(single), most_starting);
+            let used = (0..number).map(|place| single.get(place as usize));
+            let machines = self.prepare(pool, used, pool.min.saturating_sub(census.staying), servers).await?;
+            self.start(pool, machines.into_iter().map(|machine| vec![machine]).collect(), census).await?;
         }
         Ok(())
     }
@@ -124,11 +136,19 @@ impl Autoscaler<'_> {
     /// because the pool may not have a further one.
     async fn release(&mut self, census: &Census, plan: &PoolPlan, mut in_the_way: u32) -> Result<(), Error> {
         let now = Instant::now();
+        // An allocation of several nodes is too large for a task that needs only some of them.
+        let mut spare_jobs = BTreeSet::new();
+        for (free, is_needed) in census.free.iter().zip(&plan.needed) {
+            if !is_needed && let Some(machine) = self.machines.named(&free.name) {
+                spare_jobs.insert(machine.job().to_owned());
+            }
+        }
         for (free, is_needed) in census.free.iter().zip(&plan.needed) {
             let Some(machine) = self.machines.named(&free.name) else { continue };
             let is_idle = free.node.is_some();
+            let is_needed = *is_needed && (is_idle || !spare_jobs.contains(machine.job()));
             machine.passed_over_since =
-                (*is_needed && is_idle).then(|| machine.passed_over_since.unwrap_or(now));
+                (is_needed && is_idle).then(|| machine.passed_over_since.unwrap_or(now));
             machine.is_useless = machine.passed_over_since.is_some_and(|since| now - since >= PLACEMENT_TIME);
             let is_spare = !is_needed && !machine.stays;
             machine.unneeded_since = (is_spare && !is_idle).then(|| machine.unneeded_since.unwrap_or(now));
@@ -149,18 +169,15 @@ impl Autoscaler<'_> {
         Ok(())
     }
 
-    /// Starts machines for tasks that would use these resources. Those that stay come first, and are whole.
-    async fn start(
-        &mut self,
+    /// New machines with their scripts, for tasks that would use these resources. The first `staying` ones stay, and are
+    /// whole.
+    async fn prepare(
+        &self,
         pool: &Pool,
-        number: u32,
-        used: &[WorkerShape],
-        census: &mut Census,
+        used: impl Iterator<Item = Option<&WorkerShape>>,
+        staying: u32,
         servers: &[String],
-    ) -> Result<(), Error> {
-        if number == 0 {
-            return Ok(());
-        }
+    ) -> Result<Vec<(String, Machine)>, Error> {
         let shape = pool.shape(&pool.size);
         let request = WorkerTokenRequest {
             valid_ms: pool.start_timeout_ms(),
@@ -171,10 +188,10 @@ impl Autoscaler<'_> {
             exact_labels: false,
         };
         let mut new = Vec::new();
-        for place in 0..number {
+        for (place, used) in (0..).zip(used) {
             let created = self.client.call(calls::create_worker_token(&request)).await?;
-            let stays = census.staying + place < pool.min;
-            let part = if stays || pool.is_whole { None } else { used.get(place as usize) };
+            let stays = place < staying;
+            let part = if stays || pool.is_whole { None } else { used };
             let machine = Machine {
                 name: format!("{}-{}", pool.name, fresh_key()?.get(..10).unwrap_or_default()),
                 pool: pool.name.clone(),
@@ -186,27 +203,42 @@ impl Autoscaler<'_> {
             let traces = Traces::of(&self.config.state, &machine.name);
             new.push((script(pool, &machine, servers, &created.token, &traces), machine));
         }
+        Ok(new)
+    }
+
+    /// Starts machines. Each inner list is one request.
+    async fn start(
+        &mut self,
+        pool: &Pool,
+        requests: Vec<Vec<(String, Machine)>>,
+        census: &mut Census,
+    ) -> Result<(), Error> {
+        if requests.is_empty() {
+            return Ok(());
+        }
         let known = self.machines.all.len();
-        self.machines.all.extend(new.iter().map(|(_, machine)| machine.clone()));
+        self.machines.all.extend(requests.iter().flatten().map(|(_, machine)| machine.clone()));
         if let Err(error) = self.machines.save() {
             self.machines.all.truncate(known);
             // Each round would leave further tokens behind.
-            for (_, machine) in &new {
+            for (_, machine) in requests.iter().flatten() {
                 self.give_up(machine, &error.message).await?;
             }
             return Ok(());
         }
-        let outcomes = at_once(&new, |(script, machine)| provider::start(pool, machine, script));
-        for ((_, machine), outcome) in new.iter().zip(outcomes) {
-            census.all += 1;
-            match (outcome, self.machines.named(&machine.name)) {
-                (Ok(progress), Some(listed)) => {
-                    listed.progress = progress;
-                    census.free.push(Free::starting(pool, listed));
-                    (self.log)(&format!("{} is starting", machine.name));
+        let outcomes = at_once(&requests, |machines| provider::start(pool, machines));
+        for (machines, outcome) in requests.iter().zip(outcomes) {
+            for (_, machine) in machines {
+                census.all += 1;
+                match (&outcome, self.machines.named(&machine.name)) {
+                    (Ok(progress), Some(listed)) => {
+                        listed.progress.clone_from(progress);
+                        census.free.push(Free::starting(pool, listed));
+                        (self.log)(&format!("{} is starting", machine.name));
+                    }
+                    (Ok(_), None) => {}
+                    (Err(error), _) => self.give_up(machine, &error.to_string()).await?,
                 }
-                (Ok(_), None) => {}
-                (Err(error), _) => self.give_up(machine, &error.to_string()).await?,
             }
         }
         if pool.slurm.is_some() {
@@ -214,6 +246,15 @@ impl Autoscaler<'_> {
         }
         Ok(())
     }
+}
+
+/// Puts machines into one allocation, which has the name of the first.
+fn sharing_a_job(mut machines: Vec<(String, Machine)>) -> Vec<(String, Machine)> {
+    let job = machines.first().map(|(_, machine)| machine.name.clone());
+    for (_, machine) in &mut machines {
+        machine.shared_job.clone_from(&job);
+    }
+    machines
 }
 
 #[cfg(test)]

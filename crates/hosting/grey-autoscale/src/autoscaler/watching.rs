@@ -195,7 +195,15 @@ impl<'a> Autoscaler<'a> {
             return Ok(());
         }
         self.is_in_a_hurry = true;
-        let outcomes = at_once(stops, |stop| provider::stop(stop.pool, &stop.name));
+        let machines = &self.machines.all;
+        let is_stopped = |machine: &Machine| stops.iter().any(|stop| stop.name == machine.name);
+        let outcomes = at_once(stops, |stop| {
+            let job =
+                machines.iter().find(|one| one.name == stop.name).map_or(stop.name.as_str(), Machine::job);
+            // An allocation of several nodes ends with the last of its machines.
+            let is_in_use = machines.iter().any(|other| other.job() == job && !is_stopped(other));
+            if is_in_use { Ok(()) } else { provider::stop(stop.pool, job) }
+        });
         for (Stop { pool, name, node }, outcome) in stops.iter().zip(outcomes) {
             match outcome.map(|()| node) {
                 Ok(Some(node)) => {

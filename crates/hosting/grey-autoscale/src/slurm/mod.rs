@@ -41,7 +41,7 @@ pub(crate) struct Job {
     pub(crate) progress: String,
 }
 
-/// An allocation of one node.
+/// The terms of an allocation, and the size of each of its nodes.
 pub(crate) struct Request<'a> {
     pub(crate) size: &'a Size,
     pub(crate) gpu_type: Option<&'a str>,
@@ -65,10 +65,10 @@ pub(crate) fn names_output(options: &[String]) -> bool {
 }
 
 impl Request<'_> {
-    fn words(&self) -> Vec<String> {
+    fn words(&self, nodes: usize) -> Vec<String> {
         let mut words = vec![
             "sbatch".to_owned(),
-            "--nodes=1".to_owned(),
+            format!("--nodes={nodes}"),
             format!("--cpus-per-task={}", self.size.cpus),
             format!("--mem={}M", self.size.memory_bytes.div_ceil(1 << 20)),
             format!("--time={}", self.time_ms.div_ceil(60_000)),
@@ -82,11 +82,29 @@ impl Request<'_> {
         words
     }
 
-    /// Submits a script under the name of its machine, which identifies the allocation. Returns the progress so far.
-    pub(crate) fn submit(&self, name: &str, script: &str) -> Result<Option<String>, CommandError> {
-        let mut words = self.words();
+    /// The job that runs each script on a node of its own. They have tokens, so no command line may show them.
+    fn job_script(&self, scripts: &[&str]) -> String {
+        if let [only] = scripts {
+            return (*only).to_owned();
+        }
+        let nodes = scripts.len();
+        let cpus = self.size.cpus;
+        // Slurm kills the workers as soon as this shell has exited.
+        let mut job = format!(
+            "#!/bin/sh\ntrap '' TERM\nsrun --nodes={nodes} --ntasks={nodes} --ntasks-per-node=1 --cpus-per-task={cpus} \
+             --kill-on-bad-exit=0 --wait=0 sh -s <<'GREY_NODES'\ncase $SLURM_NODEID in\n"
+        );
+        for (number, script) in scripts.iter().enumerate() {
+            job.push_str(&format!("{number})\n{script};;\n"));
+        }
+        job + "esac\nGREY_NODES\n"
+    }
+
+    /// Submits a script for each node, under a name that identifies the allocation. Returns the progress so far.
+    pub(crate) fn submit(&self, name: &str, scripts: &[&str]) -> Result<Option<String>, CommandError> {
+        let mut words = self.words(scripts.len());
         words.extend(["--parsable".to_owned(), format!("--job-name={name}")]);
-        let said = run(&words, name, script)?;
+        let said = run(&words, name, &self.job_script(scripts))?;
         // A site may print notes before it, and the name of a cluster follows it.
         let number = said.lines().rev().find_map(|line| line.split(';').next()?.trim().parse::<u64>().ok());
         Ok(number.map(|number| format!("Slurm's job {number} is submitted")))
@@ -94,7 +112,7 @@ impl Request<'_> {
 
     /// Asks whether Slurm would accept it.
     pub(crate) fn test(&self) -> Result<(), CommandError> {
-        let mut words = self.words();
+        let mut words = self.words(1);
         words.push("--test-only".to_owned());
         run(&words, "", "#!/bin/sh\n").map(drop)
     }

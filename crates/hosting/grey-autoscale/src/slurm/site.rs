@@ -56,6 +56,8 @@ pub struct SitePool {
     pub partition: String,
     pub size: Size,
     pub gpu_type: Option<String>,
+    /// The nodes of its partition that are at least as large.
+    pub nodes: u32,
     pub time_ms: u64,
     pub is_whole: bool,
     pub is_for_gpus: bool,
@@ -194,7 +196,13 @@ impl Partition {
                 .with_gpus(part(kind.size.gpus()))
         });
         let size = first_accepted(sizes.into(), |size| test(size, time_ms)).unwrap_or(smallest);
+        let is_as_large = |other: &&Kind| other.gpu_type == kind.gpu_type && size.lack(&other.size).is_none();
         Ok(SitePool {
+            nodes: self
+                .kinds
+                .iter()
+                .filter(is_as_large)
+                .fold(0, |sum, other| other.nodes.saturating_add(sum)),
             name: String::new(),
             partition: self.name.clone(),
             is_for_gpus: size.gpus() > 0 && test(&without_gpu, time_ms).is_err(),

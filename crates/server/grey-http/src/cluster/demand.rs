@@ -83,7 +83,7 @@ fn read_pool(node: &Node, pool: &MachinePool) -> Result<(PoolOffer, Report), Pro
         let shape = shape_of_request(&membership, shape, pool.owner.clone())?;
         Ok::<_, Problem>(Shape { is_for_devices, sample: sample.clone(), ..shape })
     };
-    let shape = shape_of(&pool.shape, pool.devices_only)?;
+    let shape = Shape { most_together: pool.most_together, ..shape_of(&pool.shape, pool.devices_only)? };
     let mut machines = Vec::new();
     let mut starting = Vec::new();
     for machine in &pool.machines {
@@ -131,7 +131,11 @@ fn shown_plan(plan: grey_core::PoolPlan) -> PoolPlan {
         devices,
         ..WorkerShape::default()
     };
-    PoolPlan { needed: plan.is_needed, new: plan.new.into_iter().map(shown).collect() }
+    PoolPlan {
+        needed: plan.is_needed,
+        new: plan.new.into_iter().map(shown).collect(),
+        together: plan.together,
+    }
 }
 
 /// `POST /v1/cluster/demand`.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use grey_api::StoredEnvironment;
-use grey_core::{Demand, Shape, amount};
+use grey_core::{Demand, SandboxLevel, Shape, amount};
 
-use super::ReportedPools;
+use super::{Report, ReportedPools};
 
 /// The pools that a sentence describes.
 const SHOWN_POOLS: usize = 6;
@@ -28,8 +28,24 @@ fn size<'a>(
 fn asked(Demand { spec, applicant, .. }: &Demand) -> String {
     let devices = spec.devices.iter().map(|kind| (&kind.name, kind.count));
     let mut text = size(spec.resources.cpu_millicores, spec.resources.memory_bytes, devices);
+    if spec.resources.disk_bytes > 0 {
+        text.push_str(&format!(", {} of disk", amount::size(spec.resources.disk_bytes)));
+    }
+    if spec.members() > 1 {
+        text.push_str(&format!(" for each of {} members", spec.members()));
+    }
     if applicant.needs_ms > 0 {
         text.push_str(&format!(" for {}", amount::time(applicant.needs_ms)));
+    }
+    let needs = spec.needs();
+    if let Some(model) = needs.gpu.model {
+        text.push_str(&format!(", GPU {model}"));
+    }
+    if let Some(size_bytes) = needs.gpu.memory_bytes {
+        text.push_str(&format!(", a GPU with {}", amount::size(size_bytes)));
+    }
+    if spec.least_isolation() > SandboxLevel::None {
+        text.push_str(&format!(", isolation {}", spec.least_isolation().name()));
     }
     for (key, value) in &spec.constraints.labels {
         text.push_str(&format!(", {key}={value}"));
@@ -55,18 +71,34 @@ fn offered(name: &str, shape: &Shape, task: &Demand) -> String {
         text.push_str(&format!(" for {}", amount::time(whole_ms)));
     }
     if shape.is_for_devices && task.spec.devices.is_empty() {
-        text.push_str(", only for tasks with devices");
+        text.push_str(", only for tasks that ask for a device, as with `--gpu 1`");
+    }
+    if let Some(most) = shape.most_together.filter(|_| task.spec.members() > 1) {
+        text.push_str(&format!(", on each of at most {most} node(s)"));
     }
     text
 }
 
+/// Whether a pool that fails could take a task once it works. Its machines may have lacked something, so that it seems
+/// smaller than it is.
+fn may_take(report: &Report, task: &Demand) -> bool {
+    let devices = task.spec.devices.iter().map(|kind| (kind.name.clone(), kind.count)).collect();
+    let largest = Shape {
+        cpu_millicores: u64::MAX,
+        memory_bytes: u64::MAX,
+        devices,
+        sample: None,
+        ..report.shape.clone()
+    };
+    report.failure.is_some() && largest.takes(task)
+}
+
 impl ReportedPools {
-    /// Says that there are pools, and that none could run a task. A pool that fails may be larger than it seems.
+    /// Says that there are pools, and that none could run a task.
     pub fn misfit(&self, task: &Demand) -> Option<String> {
         let pools = self.valid();
         let reports = pools.reports();
-        if reports.is_empty() || reports.iter().any(|(_, one)| one.failure.is_some() || one.shape.takes(task))
-        {
+        if reports.is_empty() || reports.iter().any(|(_, one)| one.shape.takes(task) || may_take(one, task)) {
             return None;
         }
         let usable = reports.iter().filter(|(name, _)| *name != StoredEnvironment::BUILD_PARTITION);
@@ -91,9 +123,10 @@ impl ReportedPools {
             }
         }
         let suited = Vec::from_iter(reports.iter().filter(|(_, report)| report.shape.takes(task)));
-        // A pool whose machines lack something seems smaller than it is.
-        let mut concerned =
-            reports.iter().filter(|(_, report)| suited.is_empty() || report.shape.takes(task));
+        let is_concerned = |report: &Report| {
+            if suited.is_empty() { may_take(report, task) } else { report.shape.takes(task) }
+        };
+        let mut concerned = reports.iter().filter(|(_, report)| is_concerned(report));
         if let Some((name, why)) = concerned.find_map(|(name, report)| Some((name, report.failure.as_ref()?)))
         {
             return Some(format!("the pool `{name}` fails: {why}"));

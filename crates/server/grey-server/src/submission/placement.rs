@@ -138,5 +138,5 @@ pub(super) async fn must_fit_a_pool(
     let field = format!("tasks[{}]", at(number));
     Err(Problem::new(ErrorCode::OutOfBounds, format!("`{field}` cannot run, because {reason}"))
         .field(field)
-        .hint("ask for less; a task that is too long can continue from its checkpoints with `--resume`"))
+        .hint("ask for what a pool offers; a task that needs more time can do without `--timeout`, and use `--resume`"))
 }

@@ -148,6 +148,9 @@ pub struct MachinePool {
     /// Whether it starts machines only for tasks with devices.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub devices_only: bool,
+    /// The most machines that it can request as one, if its machines wait in a queue. A gang then gets all at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub most_together: Option<u32>,
     /// Its machines that are idle or starting. Waiting tasks fill them before new ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<PoolMachine>,
@@ -198,4 +201,7 @@ pub struct PoolPlan {
     pub needed: Vec<bool>,
     /// For each further machine, the resources that its tasks would use.
     pub new: Vec<WorkerShape>,
+    /// For each gang, the number of further machines that must start together. They come first in `new`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub together: Vec<u32>,
 }

@@ -70,6 +70,7 @@ fn allocations(pool: &SitePool, spec: &PoolsSpec) -> Table {
         cpus = (pool.size.cpus)
         memory = (format!("{}MiB", pool.size.memory_bytes >> 20))
         max = (spec.max)
+        nodes = (pool.nodes.max(1))
         idle = (format!("{}s", spec.idle_ms.div_ceil(1_000)))
         time = (format!("{}m", pool.time_ms / 60_000))
         whole = (pool.is_whole)
