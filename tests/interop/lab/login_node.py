@@ -145,11 +145,12 @@ def build_site(hosts: Hosts, binary: Path, *, outlives_caller: bool) -> Universi
 
 
 def setup(site: University) -> None:
-    before = site.logins()
     site.laptop(f"{UP} --partition nowhere", "its partitions are cpu, gpu", status=1)
     site.laptop(f"{UP} --partition gpu --time 2h", "allows jobs of at most 1 h", status=1)
     site.laptop(f"{UP} --sbatch=--constraint=none", "Slurm refuses a job", "Invalid feature", status=1)
     assert site.jobs() == []
+    site.awaits("! pgrep -u bob -x ssh")
+    before = site.logins()
     site.laptop(f"{UP} --work-dir /nowhere", "has not run in an allocation", "mktemp", status=1)
     up = json.loads(site.laptop("grey cluster up --json --work-dir '' --idle 10s", "built on the login node"))
     pools = [(pool["name"], pool["size"]["devices"], pool["time_ms"] // 60_000) for pool in up["pools"]]
@@ -157,6 +158,9 @@ def setup(site: University) -> None:
     site.laptop("grey run true; grey job list; grey cluster up", "unchanged")
     assert site.logins() == before + 1
     assert set(site.jobs("%a")) == {"lab"}
+    # The idle allocation does not stand in for a new one.
+    site.laptop("grey run true; grey cluster up --work-dir /nowhere", "mktemp", status=1)
+    site.laptop("grey cluster up --work-dir ''")
 
     port = site.ada.says(f"cut -d: -f2 {DATA}/slurm/address").strip()
     site.laptop(f"! (echo >/dev/tcp/10.77.0.10/{port}); ! (echo >/dev/tcp/10.99.0.1/{port})")
@@ -242,6 +246,30 @@ def waiting(site: University) -> None:
     site.laptop("grey run --gpu 1 true; grey run --gpu 1 --sandbox limits true", "could not run it", status=125)
 
 
+def gangs(site: University) -> None:
+    site.awaits_no_job()
+    site.laptop("grey run --gang 3 --gpu 2 true", "no pool fits it", "at most 2 node(s)", status=125)
+    first = len(site.jobs())
+    blocker = site.ada.says("sbatch --parsable -p gpu -w n4 --gres gpu:2 -o /dev/null --wrap 'sleep 600'").strip()
+    script = "cd /home/shared; hostname >>gang.runs; until [ -e gang.go ]; do sleep 0.2; done"
+    site.laptop(f"grey run --detach --gang 2 --gpu 2 sh -c '{script}'")
+    # The gang takes no node until it can have both.
+    wait_until("its job waits", lambda: site.jobs("%D", "PENDING") == ["2"])
+    assert site.jobs(states="RUNNING") == [blocker]
+    site.ada.says(f"scancel {blocker}")
+    site.awaits("test $(wc -l </home/shared/gang.runs) = 2")
+    site.ada.says("scancel --me")
+    site.awaits("test $(wc -l </home/shared/gang.runs) = 4")
+    assert site.laptop("touch /home/shared/gang.go; grey -q job wait >&2; sort /home/shared/gang.runs").split() == [
+        "n3",
+        "n3",
+        "n4",
+        "n4",
+    ]
+    site.awaits_no_job()
+    assert site.jobs("%D")[first:] == ["1", "2", "2"], site.jobs("%D")
+
+
 def cancelled(site: University) -> None:
     """A program that traps the signal, and exits with 0 at once, has not finished either."""
     names = ["plain", "trapping"]
@@ -308,6 +336,7 @@ def full_disk(site: University) -> None:
     task = site.start_gated("full")
     site.root.says("cat /dev/zero >/home/scratch/filler || true")
     site.laptop("touch /home/shared/full.go; sleep 15")
+    site.awaits(f"grey task status {task} | grep 'disk is nearly full'")
     site.root.says("rm /home/scratch/filler")
     site.has_result("full", task, 1)
     site.laptop("grey run true")
@@ -349,7 +378,8 @@ def purged(site: University) -> None:
     site.awaits_no_job()
     site.kill_server("login")
     site.ada.says("rm -r /home/scratch/grey-cluster")
-    site.laptop("grey cluster up", "--restore", status=1)
+    site.laptop("! grey job list", "no longer has the cluster's directory", "--restore")
+    site.laptop("grey cluster down; grey cluster up", "--restore", status=1)
     site.laptop(f"grey cluster up --restore monday.snapshot {NAME} --partition cpu")
     site.laptop(f"grey logs {task} | cmp - <(seq 50000); grey run true")
     assert site.laptop("grey partition list -o name").split() == ["any", "cpu", "grey-builds"]
@@ -368,7 +398,7 @@ def down(site: University) -> None:
         assert site.root.says("ls /home/scratch; ls -d /var/tmp/grey.* 2>/dev/null || true", host=host) == ""
 
 
-STEPS = [tutorial, project, sweep, waiting, cancelled, killed, moved, full_disk, long_tasks, idle, purged, down]
+STEPS = [tutorial, project, sweep, waiting, gangs, cancelled, killed, moved, full_disk, long_tasks, idle, purged, down]
 
 
 def main() -> None:

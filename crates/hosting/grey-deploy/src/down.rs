@@ -19,7 +19,12 @@ fn stop(record: &Record, host: &Host, deletes_data: bool) -> Result<(), Error> {
     let Some(site) = record.site(host) else { return Ok(()) };
     let ssh = record.ssh_to(host)?;
     if site.is_login_node {
-        Link { ssh: &ssh, site: &site }.take_over(None, &|_| {})?;
+        let link = Link { ssh: &ssh, site: &site };
+        if link.is_purged()? {
+            login_node::close_tunnel(record, &ssh);
+            return Ok(());
+        }
+        link.take_over(None, &|_| {})?;
     }
     // Backups need these keys. A directory that is too damaged to tell them can be deleted all the same.
     if deletes_data
@@ -152,7 +157,9 @@ pub fn down(
     // Servers come first, so that no further task starts.
     record.hosts.sort_by_key(|host| !host.is_server);
     for host in &record.hosts.clone() {
-        match stop(&record, host, deletes_data) {
+        match reporter
+            .during_blocking(&format!("stopping {}", host.destination), || stop(&record, host, deletes_data))
+        {
             Ok(()) if deletes_data => record.hosts.retain(|other| other.name != host.name),
             Ok(()) => {}
             Err(error) => {

@@ -69,6 +69,8 @@ pub(crate) struct LoginNode {
     pub(crate) builds_here: bool,
     /// Whether a task has run in an allocation since the last change of the pools.
     pub(crate) is_checked: bool,
+    /// Whether allocations may exist that were requested with other options.
+    pub(crate) has_outdated_allocations: bool,
 }
 
 impl SlurmOptions {
@@ -338,7 +340,10 @@ impl Record {
                 "write `grey cluster up LOGIN --slurm`, and give a further cluster another name with --name",
             ));
         }
+        let earlier = login_node.options.clone();
         login_node.options.add(&wish.slurm);
+        login_node.has_outdated_allocations |=
+            earlier.site != login_node.options.site || earlier.work_dir != login_node.options.work_dir;
         login_node.port = wish.port.or(login_node.port);
         Ok(())
     }

@@ -17,7 +17,7 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn renew_now(record: &mut Record, reporter: &dyn Reporter) -> Result<(), Error> {
     record.write()?;
-    login_node::bring_back(record, &|text| reporter.note(text))?;
+    login_node::bring_back(record, &|text| reporter.note(text)).map_err(|failure| failure.error)?;
     let mut access = Access::of(record)?;
     block_on(async {
         let renewal = tokio::time::timeout(RENEWAL_TIMEOUT, access.renew(record, false, reporter));

@@ -32,7 +32,8 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// A server that only waits writes less than this during [`READY_TIMEOUT`].
 const MIN_PROGRESS_BYTES: u64 = 1 << 20;
 const JOIN_TOKEN_MS: u64 = 3_600_000;
-const RESTORE_HINT: &str = "`grey cluster up --restore BACKUP HOST` brings the cluster back on any host";
+pub(crate) const RESTORE_HINT: &str =
+    "`grey cluster up --restore BACKUP HOST` brings the cluster back on any host";
 
 /// The outcome of `grey cluster up`.
 #[derive(Debug, Serialize)]

@@ -40,9 +40,11 @@ impl Room {
         fits
     }
 
+    pub(crate) fn has_refused_lately(&self) -> bool {
+        self.refused_at.lock().is_some_and(|at| at.elapsed() < REFUSAL_SHOWN)
+    }
+
     pub(crate) fn holds_back(&self, directory: &Path) -> bool {
-        let refused_at = *self.refused_at.lock();
-        refused_at.is_some_and(|at| at.elapsed() < REFUSAL_SHOWN)
-            || free_bytes(directory) < self.margins.large_bytes
+        self.has_refused_lately() || free_bytes(directory) < self.margins.large_bytes
     }
 }

@@ -136,6 +136,11 @@ impl BlobStore {
         self.room.holds_back(&self.directory)
     }
 
+    /// Whether some content waits for room.
+    pub fn has_refused_lately(&self) -> bool {
+        self.room.has_refused_lately()
+    }
+
     /// Whether `more_bytes` fit, with which the content has `size_bytes`.
     pub fn has_room(&self, more_bytes: u64, size_bytes: u64) -> bool {
         self.room.takes(&self.directory, more_bytes, size_bytes)

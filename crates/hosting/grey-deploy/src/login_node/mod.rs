@@ -6,6 +6,7 @@ mod setup;
 use std::net::{Ipv4Addr, TcpListener};
 
 use grey_api::{ClientError, TlsFault, calls};
+use grey_client::connection::tunnels::NotReconnected;
 use grey_client::error::Error;
 use grey_client::harmless;
 use grey_client::system::block_on;
@@ -16,7 +17,7 @@ use crate::keys::Access;
 use crate::protocol::{Action, Change, Holder, LoginAction, Role, Site, Woken};
 use crate::record::{Host, Record};
 use crate::ssh::{Forward, Ssh};
-use crate::up::{ANSWER_TIMEOUT, until};
+use crate::up::{ANSWER_TIMEOUT, RESTORE_HINT, until};
 
 /// The way to the login node that the login name has led to.
 pub(crate) struct Link<'a> {
@@ -27,6 +28,11 @@ pub(crate) struct Link<'a> {
 impl Link<'_> {
     fn ask<T: DeserializeOwned>(&self, action: LoginAction) -> Result<T, Error> {
         self.ssh.ask(&self.site.binary, self.site, Action::LoginNode(action))
+    }
+
+    /// Whether the cluster's directory is gone. Its server has exited then, because it has lost its claim.
+    pub(crate) fn is_purged(&self) -> Result<bool, Error> {
+        Ok(!self.ssh.has(&self.site.directory)?)
     }
 
     /// Makes this host the one that runs the server. File locks may not span hosts, so another host that has run it must
@@ -154,7 +160,7 @@ pub(crate) fn pass_token(record: &Record, access: &Access) -> Result<(), Error> 
 }
 
 /// Opens the tunnel of a cluster on Slurm, and starts its server, as far as they are down. The caller has the lock.
-pub(crate) fn bring_back(record: &mut Record, say: &dyn Fn(&str)) -> Result<(), Error> {
+pub(crate) fn bring_back(record: &mut Record, say: &dyn Fn(&str)) -> Result<(), NotReconnected> {
     let Some((host, site)) = place_of(record) else { return Ok(()) };
     if block_on(answer(record)).is_ok() {
         return Ok(());
@@ -169,14 +175,23 @@ pub(crate) fn bring_back(record: &mut Record, say: &dyn Fn(&str)) -> Result<(), 
             Error::failed(format!("cannot log in to {}: {}", host.destination, error.message))
         })?;
     }
-    if let Some(Holder { endpoint: Some(endpoint), .. }) = link.ask(LoginAction::Claim { off: None })? {
+    let logged_in = |error| NotReconnected { error, is_logged_in: true };
+    if link.is_purged().map_err(logged_in)? {
+        let error = Error::failed(format!(
+            "{} no longer has the cluster's directory {}",
+            host.destination, site.directory
+        ));
+        return Err(logged_in(error.hint(format!("if the site has purged it, {RESTORE_HINT}"))));
+    }
+    let holder = link.ask(LoginAction::Claim { off: None }).map_err(logged_in)?;
+    if let Some(Holder { endpoint: Some(endpoint), .. }) = holder {
         open_tunnel(record, &ssh, endpoint)?;
         if block_on(answer(record)).is_ok() {
             return Ok(());
         }
     }
     link.take_over(None, say)?;
-    let woken = link.wake(record, false, None)?;
+    let woken = link.wake(record, false, None).map_err(logged_in)?;
     if woken.started.change == Change::Started {
         say(&format!("started the server on {} again", harmless(&woken.host)));
     }
@@ -184,8 +199,8 @@ pub(crate) fn bring_back(record: &mut Record, say: &dyn Fn(&str)) -> Result<(), 
 }
 
 /// Brings back the cluster of a context, for a client that has found no server. Returns false if it has no tunnel.
-pub fn reconnect(context: &str, say: &dyn Fn(&str)) -> Result<bool, Error> {
-    let has_tunnel = |record: &Record| record.login_node.is_some() && matches!(record.context(), Ok(Some(_)));
+pub fn reconnect(context: &str, say: &dyn Fn(&str)) -> Result<bool, NotReconnected> {
+    let has_tunnel = |record: &Record| record.login_node.is_some();
     // The error of the client says more than one about the record.
     if !Record::read(context).is_ok_and(|record| record.as_ref().is_some_and(has_tunnel)) {
         return Ok(false);
@@ -193,13 +208,19 @@ pub fn reconnect(context: &str, say: &dyn Fn(&str)) -> Result<bool, Error> {
     let _lock = Record::wait_for_lock(context)?;
     // The command that had the lock may have stopped the cluster.
     let Some(mut record) = Record::read(context)?.filter(has_tunnel) else { return Ok(false) };
+    if record.context()?.is_none() {
+        let error = Error::failed("`grey cluster down` has stopped the cluster")
+            .hint("`grey cluster up` starts it again");
+        return Err(NotReconnected { error, is_logged_in: true });
+    }
     let urls = record.urls();
     bring_back(&mut record, say)?;
     if record.urls() != urls {
         return Err(Error::failed(
             "another program has taken the port of the tunnel, which now has another one",
         )
-        .hint("run the command again"));
+        .hint("run the command again")
+        .into());
     }
     Ok(true)
 }

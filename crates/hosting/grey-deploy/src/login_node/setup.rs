@@ -10,11 +10,11 @@ use grey_client::error::Error;
 use grey_client::system::block_on;
 
 use super::check::{Checked, package_index, try_an_allocation};
-use super::{Link, no_login_node, pass_token};
+use super::{Link, close_tunnel, no_login_node, pass_token};
 use crate::binary::Binary;
 use crate::keys::Access;
 use crate::protocol::{BUILD_POOL, LoginAction, Planned, PoolsSpec, Role};
-use crate::record::{Builds, Host, LoginNode, Wish};
+use crate::record::{Builds, Host, LoginNode, Record, Wish};
 use crate::restore::Restore;
 use crate::up::{Run, until};
 
@@ -78,6 +78,28 @@ async fn set_partitions(client: &Client, pools: &[SitePool], builds_here: bool) 
 async fn set_disconnect(client: &Client, pools: &[SitePool]) -> Result<(), Error> {
     let default_ms = pools.iter().map(|pool| pool.time_ms.min(grey_request::limits::DISCONNECT_MS)).max();
     client.call(calls::set_disconnect(&DisconnectSetting { default_ms, longest_ms: None })).await?;
+    Ok(())
+}
+
+/// Lets the present allocations finish their tasks without taking new ones, and gives up those in the queue.
+async fn retire_allocations(client: &Client) -> Result<(), Error> {
+    let is_of_a_pool =
+        |labels: &BTreeMap<String, String>| labels.get(POOL_LABEL).is_some_and(|pool| pool != BUILD_POOL);
+    // A machine can join or leave at any moment, and the request about it is refused then.
+    let unless_gone = |answer| match answer {
+        Err(ClientError::Refused(_)) => Ok(()),
+        other => other,
+    };
+    for token in client.call(calls::list_join_tokens()).await?.tokens {
+        if token.terms.is_some_and(|terms| is_of_a_pool(&terms.labels)) {
+            unless_gone(client.call(calls::revoke_join_token(&token.id)).await.map(drop))?;
+        }
+    }
+    for node in client.call(calls::list_nodes()).await?.nodes {
+        if node.shape.is_some_and(|shape| is_of_a_pool(&shape.labels)) {
+            unless_gone(client.call(calls::cordon_node(&node.id)).await.map(drop))?;
+        }
+    }
     Ok(())
 }
 
@@ -186,7 +208,14 @@ impl<'a> Run<'a> {
         binaries: &'a [Binary],
         restore: Option<&Restore<'_>>,
     ) -> Result<(), Error> {
-        let (host, Planned { pools, .. }) = self.prepare(wish, binaries)?;
+        let prepared = self.prepare(wish, binaries);
+        // Without a record, no later command would close the connection.
+        if Record::read(&self.record.name).is_ok_and(|record| record.is_none())
+            && let Some(Ok(ssh)) = self.record.hosts.first().map(|host| self.record.ssh_to(host))
+        {
+            close_tunnel(&self.record, &ssh);
+        }
+        let (host, Planned { pools, .. }) = prepared?;
         self.keep_secrets_keys()?;
         if let Some(restore) = restore {
             self.restore(restore)?;
@@ -196,6 +225,10 @@ impl<'a> Run<'a> {
             return Err(self.without_server());
         }
         let access = self.serve(&host, &pools)?;
+        if core::mem::take(&mut self.login_node()?.has_outdated_allocations) {
+            block_on(retire_allocations(&access.client(&self.record.urls())?))?;
+            self.record.write()?;
+        }
         if !self.login_node()?.is_checked {
             let builds_here = self.check(&host, &pools, &access)?;
             if core::mem::replace(&mut self.login_node()?.builds_here, builds_here) != builds_here {

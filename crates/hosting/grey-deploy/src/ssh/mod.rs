@@ -20,6 +20,7 @@ use crate::protocol::{Action, MARK, Request, Site};
 const PROBE: &str = r#"echo; echo "grey-host $(uname -s) $(uname -m) $(id -u) $(getconf GNU_LIBC_VERSION 2>/dev/null | cut -c7-) $(cat /proc/sys/kernel/random/boot_id)$(readlink /proc/self/ns/net) $HOME""#;
 const SERVE: &str = r#"read -r program; exec "$program""#;
 const UPLOAD: &str = r#"read -r file; umask 022; mkdir -p "${file%/*}" && rm -f "$file" && cat >"$file" && chmod 755 "$file" || { rm -f "$file"; exit 1; }"#;
+const FIND: &str = r#"read -r file; echo; test -e "$file"; echo "grey-host $?""#;
 const REMOVE: &str = r#"read -r file; rm -f "$file""#;
 /// Settings that end the wait for a dead host, each with its value if the user has not set it.
 const TIMEOUTS: [(&str, &str, &str); 2] =
@@ -183,6 +184,10 @@ impl Ssh {
         self.script(UPLOAD, format!("{place}\n").as_bytes().chain(file)).map(drop)
     }
 
+    pub(crate) fn has(&self, place: &str) -> Result<bool, Error> {
+        Ok(answer_in(&self.script(FIND, format!("{place}\n").as_bytes())?)?.trim() == "0")
+    }
+
     pub(crate) fn remove(&self, place: &str) -> Result<(), Error> {
         self.script(REMOVE, format!("{place}\n").as_bytes()).map(drop)
     }
@@ -222,7 +227,9 @@ mod tests {
     #[test]
     fn scripts_have_nothing_that_a_login_shell_would_change() {
         assert!(
-            [PROBE, SERVE, UPLOAD, REMOVE].iter().all(|script| !script.contains(['\'', '!', '\\', '\n']))
+            [PROBE, SERVE, UPLOAD, FIND, REMOVE]
+                .iter()
+                .all(|script| !script.contains(['\'', '!', '\\', '\n']))
         );
     }
 

@@ -502,7 +502,8 @@ fn beyond_every_worker(state: &State, needs: &Resources) -> String {
 
 /// Why a task on a worker may not go on. A server knows only its own disk, which a local cluster shares with its worker.
 pub(crate) fn disk_reason(stored: &StoredWork) -> Option<String> {
-    let is_full = is_waiting_for_room() || stored.disk.refusal().is_some();
+    let is_full =
+        is_waiting_for_room() || stored.blobs.local.has_refused_lately() || stored.disk.refusal().is_some();
     is_full
         .then(|| "the cluster's disk is nearly full, so large inputs and outputs wait for space".to_owned())
 }
