@@ -116,7 +116,8 @@ pub(super) async fn must_fit_a_pool(
     submission: &Submit,
     at: impl Fn(usize) -> usize,
 ) -> Result<(), Problem> {
-    if live.pools.is_empty() {
+    // The client of such a job decides how long it waits for a worker, as Bazel's does with `worker_timeout`.
+    if live.pools.is_empty() || super::client_timeout_ms(&submission.labels)?.is_some() {
         return Ok(());
     }
     let tenant = submission.tenant;
