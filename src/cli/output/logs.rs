@@ -5,7 +5,7 @@ use std::time::Duration;
 use grey_api::{Client, Problem, StreamName, TaskStatus, calls};
 use grey_client::Reporter;
 use grey_client::connection::names::Selection;
-use grey_client::connection::retry::BROKEN_RETRIES;
+use grey_client::connection::retry::{BROKEN_RETRIES, get_patiently};
 use grey_client::connection::stop_signals::interrupts_while_printing;
 use grey_client::error::{Error, INTERRUPTED};
 use grey_client::results::expired::Expired;
@@ -318,22 +318,25 @@ async fn follow_tasks(
     let mut limit = FIRST_LISTED;
     loop {
         let next_listing = tokio::time::sleep(MIN_LISTING_INTERVAL);
-        let list =
-            client.call(calls::list_job_tasks(&selection.job).limit(limit).from(from.as_deref())).await?;
+        let page = calls::list_job_tasks(&selection.job).limit(limit).from(from.as_deref());
+        let list = get_patiently(client, page, output).await?;
         let count = print_finished(client, selection, &list.tasks, routes, &expired, output).await?;
         // The tasks that still wait would be listed again and again.
         limit = (4 * count as u64).clamp(MIN_LISTED, MAX_LISTED);
+        let has_many_more = list.next.is_some();
         from = list.next;
         if let Some([running, later @ ..]) = list.tasks.get(count..) {
-            if has_all_output(&client.call(calls::get_task(&running.id).wait_ms(SHORT_TASK_MS)).await?) {
-                // Further ones finish meanwhile, and one request brings the output of all.
-                if from.is_some() {
-                    next_listing.await;
-                }
-                from = Some(running.id.clone());
+            from = later.first().map(|task| task.id.clone()).or(from);
+            let task =
+                get_patiently(client, calls::get_task(&running.id).wait_ms(SHORT_TASK_MS), output).await?;
+            if has_all_output(&task) {
+                print_many(client, &[&task], routes, &expired, output).await?;
             } else {
-                follow_streams(client, &running.id, routes, output).await?;
-                from = later.first().map(|task| task.id.clone()).or(from);
+                follow_streams(client, &task.id, routes, output).await?;
+            }
+            // Further tasks finish meanwhile, and one request brings the output of all.
+            if has_many_more {
+                next_listing.await;
             }
         }
         if from.is_none() {
