@@ -111,7 +111,9 @@ fn server_names_the_rollback_of_its_disk_without_flooding_its_log() {
     cluster.terminate("s3");
     copy(&cluster, "s3", "earlier");
     cluster.start_server("s3");
-    // The leader may send its last entries again, which would fill a smaller gap.
+    // The leader may send its last entries again, which would fill a smaller gap. So may the queue of a connection that
+    // was down when they were made.
+    wait_until("all servers have the same state", || cluster.states_agree(3));
     for tenant in ["red", "green", "blue"] {
         cluster.ok(&["tenant", "create", tenant]);
         wait_until("all servers have the same state", || cluster.states_agree(3));
