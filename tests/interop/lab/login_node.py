@@ -363,10 +363,12 @@ def idle(site: University) -> None:
     site.awaits("test $(grey node list -o name | wc -l) = 1")
     time.sleep(40)
     calls = "sdiag | awk '/REQUEST_JOB_USER_INFO/ { print $4 }'"
-    nanoseconds = f"cat /proc/$(cat {DATA}/server.pid)/task/*/schedstat | awk '{{ sum += $1 }} END {{ print sum }}'"
-    before, calls_before = float(site.ada.says(nanoseconds)), site.root.says(calls)
+    # The clock of a process also counts its threads that have exited. Linux derives its id from that of the process.
+    seconds = f'python3 -c "import time; print(time.clock_gettime(~$(cat {DATA}/server.pid) << 3 | 2))"'
+    before = float(site.ada.says(seconds))
+    calls_before = site.root.says(calls)
     time.sleep(120)
-    used = (float(site.ada.says(nanoseconds)) - before) / 1e9
+    used = float(site.ada.says(seconds)) - before
     assert site.root.says(calls) == calls_before
     print(f"idle: {used / 120 * 86_400:.0f} s of CPU time a day", flush=True)
     site.laptop("grey run true")
