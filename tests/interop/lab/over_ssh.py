@@ -274,7 +274,7 @@ def recovered(hosts: Hosts) -> None:
     worker = "/proc/$(cat /var/lib/grey-cluster/n1/worker.pid)/status"
     root.says(f"grep ^Groups {worker} | grep -w $(getent group render | cut -d: -f3)", host="n1")
     for host in ["n1", "n2", "n3"]:
-        root.says("kill -9 $(cat /var/lib/grey-cluster/*/server.pid /var/lib/grey-cluster/*/worker.pid)", host=host)
+        root.says(f"cd /var/lib/grey-cluster/{host}; kill -9 $(cat server.pid) $(cat worker.pid)", host=host)
     data = "/var/lib/grey-cluster/n3/server"
     root.says(
         f"setpriv --reuid=grey --regid=grey --init-groups /usr/local/bin/grey cluster recover --yes --data-dir {data}",
