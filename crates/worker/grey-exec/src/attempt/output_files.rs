@@ -1,11 +1,15 @@
 //! The output files of an attempt that has ended, and their effect on its outcome.
 
+use std::time::Instant;
+
 use grey_agent::CapturedFile;
 use grey_core::limits::MESSAGE_BYTES;
 use grey_core::{NoteKind, Outcome};
 
 use super::{Running, over_limit};
 use crate::directory::held::HELD_HOURS;
+use crate::inputs::baseline::Baseline;
+use crate::inputs::kept::Survey;
 use crate::output::collect::{Collected, Refusal, collect};
 use crate::output::places::keeps_all;
 
@@ -26,12 +30,20 @@ fn losses(collected: &mut Collected) -> Vec<(NoteKind, String)> {
 impl Running<'_> {
     fn take_files(&mut self) -> Result<Collected, Refusal> {
         let spec = &self.execution.spec;
-        let collected = collect(self.directory, spec, self.left_bytes(), !self.may_begin_again);
+        let kept = &self.ground.inputs.kept;
+        let begun = Instant::now();
+        let mut baseline = Baseline::read(self.directory);
+        baseline.untouched = kept.survey(self.execution.attempt, self.directory);
+        let collected = collect(self.directory, spec, &baseline, self.left_bytes(), !self.may_begin_again);
         let is_whole = collected.as_ref().is_ok_and(|collected| collected.left_out.is_none());
         if keeps_all(spec) && !is_whole {
             self.held_at = Some(self.ground.work.hold(self.execution.attempt));
         }
         let mut collected = collected?;
+        if !collected.may_have_inputs {
+            let survey = Survey { untouched: baseline.untouched, job: self.execution.job.clone(), begun };
+            kept.surveyed(self.execution.attempt, survey);
+        }
         self.changes = collected.changes.take();
         self.private_outputs = collected.private.take();
         Ok(collected)

@@ -16,6 +16,7 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::overlay::Layers;
+use super::untouched::Untouched;
 use crate::directory::{AttemptDirectory, BASELINE, PROJECT_PATHS, WORK};
 use crate::reading::{digest_of, open};
 
@@ -32,22 +33,37 @@ const INPUT_AGE: Duration = Duration::from_secs(1);
 
 type Word = [u8; 8];
 
+/// The facts about an entry that its file system tells.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Status {
+    mark: Word,
+    /// The time of its last change, in nanoseconds.
+    pub(super) changed_ns: i64,
+    /// From [`mode_bits`].
+    mode_bits: u8,
+}
+
+impl Status {
+    pub(super) fn of(path: &[u8], stat: &Stat) -> Status {
+        Status { mark: mark(path, stat), changed_ns: changed_ns(stat), mode_bits: mode_bits(stat) }
+    }
+}
+
 /// An entry as it was placed.
 #[derive(Clone, Copy, Default)]
 struct Record {
-    mark: Word,
-    /// The time of a file's last change, in nanoseconds. Other entries have 0, because their mark says everything.
-    changed_ns: i64,
-    /// From [`mode_bits`].
-    mode_bits: u8,
+    /// An entry that is no file has only a mark, because that says everything.
+    status: Status,
     /// The start of a file's digest, if it was computed.
     digest: Option<[u8; 15]>,
 }
 
 impl Record {
-    fn encode(&self) -> Vec<u8> {
-        let digest = self.digest.unwrap_or_default();
-        [&self.mark[..], &self.changed_ns.to_le_bytes(), &[self.mode_bits], &digest].concat()
+    fn encode(&self, bytes: &mut Vec<u8>) {
+        bytes.extend(self.status.mark);
+        bytes.extend(self.status.changed_ns.to_le_bytes());
+        bytes.push(self.status.mode_bits);
+        bytes.extend(self.digest.unwrap_or_default());
     }
 
     fn decode(bytes: &[u8; 32]) -> Option<Record> {
@@ -55,9 +71,11 @@ impl Record {
         let (changed_ns, rest) = rest.split_first_chunk()?;
         let (mode_bits, digest) = rest.split_first()?;
         Some(Record {
-            mark: *mark,
-            changed_ns: i64::from_le_bytes(*changed_ns),
-            mode_bits: *mode_bits,
+            status: Status {
+                mark: *mark,
+                changed_ns: i64::from_le_bytes(*changed_ns),
+                mode_bits: *mode_bits,
+            },
             digest: digest.try_into().ok().filter(|digest| *digest != [0; 15]),
         })
     }
@@ -122,27 +140,27 @@ impl NewBaseline {
     }
 
     /// Adds a directory or a symlink.
-    pub(super) fn add(&mut self, path: &[u8], stat: &Stat) {
-        self.records.extend(Record { mark: mark(path, stat), ..Record::default() }.encode());
+    pub(super) fn add(&mut self, status: Status) {
+        let status = Status { mark: status.mark, ..Status::default() };
+        Record { status, digest: None }.encode(&mut self.records);
     }
 
     /// Notes an entry of the project, so that its removal can be named. The path of a directory gets a final `/`.
     pub(super) fn add_project_path(&mut self, path: &[u8], is_directory: bool) {
         if self.is_exact {
             let end: &[u8] = if is_directory { b"/\0" } else { b"\0" };
-            self.project_paths.extend(path.iter().chain(end));
+            self.project_paths.extend_from_slice(path);
+            self.project_paths.extend_from_slice(end);
         }
     }
 
-    pub(super) fn add_file(&mut self, path: &[u8], stat: &Stat, blob: Blob) {
+    pub(super) fn add_file(&mut self, status: Status, blob: Blob) {
         let blob = self.is_exact.then_some(blob);
-        let changed_ns = changed_ns(stat);
         if blob.is_some_and(|blob| blob.size_bytes >= LARGE_FILE_BYTES) {
-            self.large_changed_ns = changed_ns;
+            self.large_changed_ns = self.large_changed_ns.max(status.changed_ns);
         }
         let digest = blob.and_then(|blob| blob.digest.0.first_chunk().copied());
-        let record = Record { mark: mark(path, stat), changed_ns, mode_bits: mode_bits(stat), digest };
-        self.records.extend(record.encode());
+        Record { status, digest }.encode(&mut self.records);
     }
 
     /// The file's own time shows which inputs are from an earlier tick of the clock. Small ones from the same tick are
@@ -178,7 +196,7 @@ pub(crate) fn project_paths(attempt: &AttemptDirectory) -> Vec<u8> {
 }
 
 /// Those of them that the task has removed.
-pub(crate) fn removed_from_project(attempt: &AttemptDirectory) -> Vec<Vec<u8>> {
+pub(crate) fn removed_from_project(attempt: &AttemptDirectory, untouched: &Untouched) -> Vec<Vec<u8>> {
     let paths = project_paths(attempt);
     if paths.is_empty() {
         return Vec::new();
@@ -189,6 +207,9 @@ pub(crate) fn removed_from_project(attempt: &AttemptDirectory) -> Vec<Vec<u8>> {
     let is_gone = |path: &&[u8]| {
         let mut parts = path.strip_suffix(b"/").unwrap_or(path).rsplitn(2, |byte| *byte == b'/');
         let (name, above) = (parts.next().unwrap_or_default(), parts.next().unwrap_or(b"."));
+        if untouched.has(above) {
+            return false;
+        }
         last.take_if(|(opened, _)| opened != above);
         let (_, opened) =
             last.get_or_insert_with(|| (above.to_vec(), open(work.as_fd(), above, OFlags::DIRECTORY)));
@@ -212,6 +233,8 @@ pub(crate) struct Baseline {
     /// The stamps from before this time are reliable.
     reliable_before_ns: i64,
     layers: Layers,
+    /// Empty while the task runs, and if another worker has started it.
+    pub(crate) untouched: Untouched,
 }
 
 impl Baseline {
@@ -228,8 +251,13 @@ impl Baseline {
         }
         let encoded = bytes.strip_prefix(MAGIC).unwrap_or_default();
         let mut records: Vec<Record> = encoded.as_chunks().0.iter().filter_map(Record::decode).collect();
-        records.sort_unstable_by_key(|record| record.mark);
-        Baseline { records, reliable_before_ns, layers: Layers::of(&attempt.path) }
+        records.sort_unstable_by_key(|record| u64::from_be_bytes(record.status.mark));
+        Baseline {
+            records,
+            reliable_before_ns,
+            layers: Layers::of(&attempt.path),
+            untouched: Untouched::default(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -239,18 +267,22 @@ impl Baseline {
     /// Whether an entry of the working directory is an input as it was placed. With `trusts_stamps`, every stamp counts as
     /// reliable, which will do for a note.
     pub(crate) fn has(&self, root: BorrowedFd<'_>, path: &[u8], trusts_stamps: bool) -> bool {
-        let Ok(stat) = rustix::fs::statat(root, path, AtFlags::SYMLINK_NOFOLLOW) else { return false };
-        let position = self.records.binary_search_by_key(&mark(path, &stat), |record| record.mark);
-        let Some(record) = position.ok().and_then(|position| self.records.get(position)) else {
-            return false;
-        };
-        if record.changed_ns == 0 {
+        if self.untouched.has_parent_of(path) {
             return true;
         }
-        let is_stamped = record.changed_ns == changed_ns(&stat);
-        record.mode_bits == mode_bits(&stat)
-            && match record.digest {
-                Some(_) if is_stamped && (trusts_stamps || record.changed_ns < self.reliable_before_ns) => {
+        let Ok(stat) = rustix::fs::statat(root, path, AtFlags::SYMLINK_NOFOLLOW) else { return false };
+        let position = self.records.binary_search_by_key(&mark(path, &stat), |record| record.status.mark);
+        let Some(Record { status, digest }) = position.ok().and_then(|position| self.records.get(position))
+        else {
+            return false;
+        };
+        if status.changed_ns == 0 {
+            return true;
+        }
+        let is_stamped = status.changed_ns == changed_ns(&stat);
+        status.mode_bits == mode_bits(&stat)
+            && match *digest {
+                Some(_) if is_stamped && (trusts_stamps || status.changed_ns < self.reliable_before_ns) => {
                     true
                 }
                 Some(start) => {

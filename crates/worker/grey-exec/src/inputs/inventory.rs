@@ -13,13 +13,14 @@ use grey_core::UnixUser;
 use grey_directory::Blob;
 use rustix::fs::{AtFlags, FileType, Stat};
 
-use super::baseline::changed_ns;
+use super::baseline::{Status, changed_ns};
 use super::modes::create_directory;
+use super::untouched::{Untouched, split};
 use crate::directory::{WorkDirectory, name_aside};
 
 /// The space of an entry beside its content, on the disk and in memory.
 const ENTRY_DISK_BYTES: u64 = 4_096;
-const ENTRY_MEMORY_BYTES: u64 = 192;
+const ENTRY_MEMORY_BYTES: u64 = 224;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Placed {
@@ -36,12 +37,43 @@ pub(super) enum Placed {
 struct Item {
     placed: Placed,
     inode: u64,
-    changed_ns: i64,
+    status: Status,
+    modified_ns: i64,
+    accessed_ns: i64,
+    /// Whether its time of access shows that a task has read it.
+    was_read: bool,
+    /// Whether it is an input of the present attempt.
+    is_claimed: bool,
+}
+
+fn accessed_ns(stat: &Stat) -> i64 {
+    stat.st_atime.saturating_mul(1_000_000_000).saturating_add(stat.st_atime_nsec as i64)
+}
+
+fn stat(top: impl AsFd, path: &[u8]) -> rustix::io::Result<Stat> {
+    rustix::fs::statat(top, path, AtFlags::SYMLINK_NOFOLLOW)
 }
 
 impl Item {
-    fn of(placed: Placed, stat: &Stat) -> Item {
-        Item { placed, inode: stat.st_ino, changed_ns: changed_ns(stat) }
+    fn of(path: &[u8], placed: Placed, stat: &Stat) -> Item {
+        Item {
+            placed,
+            inode: stat.st_ino,
+            status: Status::of(path, stat),
+            modified_ns: stat
+                .st_mtime
+                .saturating_mul(1_000_000_000)
+                .saturating_add(stat.st_mtime_nsec as i64),
+            accessed_ns: accessed_ns(stat),
+            was_read: false,
+            is_claimed: true,
+        }
+    }
+
+    /// Whether the entry is unchanged. It also notes whether it was read.
+    fn check(&mut self, stat: &Stat) -> bool {
+        self.was_read |= accessed_ns(stat) != self.accessed_ns;
+        stat.st_ino == self.inode && changed_ns(stat) == self.status.changed_ns
     }
 
     fn remove(&self, root: &OwnedFd, path: &[u8]) -> rustix::io::Result<()> {
@@ -50,24 +82,32 @@ impl Item {
     }
 }
 
+/// An entry of an earlier attempt that the present one needs, too.
+pub(super) struct Claimed {
+    pub(super) status: Status,
+    /// Its time of modification, unless its time of access differs from that of a new copy.
+    pub(super) modified_ns: Option<i64>,
+}
+
 /// All entries below a directory, by their paths. A directory sorts before its entries.
 #[derive(Default)]
 pub(super) struct Inventory {
     items: BTreeMap<Box<[u8]>, Item>,
+    /// Known after [`Inventory::complete`].
     pub(super) disk_bytes: u64,
+    /// Until [`Inventory::complete`], it still counts the entries that were removed.
     pub(super) memory_bytes: u64,
 }
 
 impl Inventory {
-    pub(super) fn add(&mut self, path: &[u8], placed: Placed, stat: &Stat) {
-        self.insert(path.into(), Item::of(placed, stat));
-    }
-
-    fn insert(&mut self, path: Box<[u8]>, item: Item) {
-        let content_bytes = if let Placed::File { blob, .. } = item.placed { blob.size_bytes } else { 0 };
-        self.disk_bytes = self.disk_bytes.saturating_add(content_bytes).saturating_add(ENTRY_DISK_BYTES);
-        self.memory_bytes += ENTRY_MEMORY_BYTES + path.len() as u64;
-        self.items.insert(path, item);
+    /// Adds an input of the present attempt, or notes it again.
+    pub(super) fn add(&mut self, path: &[u8], placed: Placed, stat: &Stat) -> Status {
+        let item = Item::of(path, placed, stat);
+        let status = item.status;
+        if self.items.insert(path.into(), item).is_none() {
+            self.memory_bytes += ENTRY_MEMORY_BYTES + path.len() as u64;
+        }
+        status
     }
 
     pub(super) fn len(&self) -> usize {
@@ -76,102 +116,156 @@ impl Inventory {
 
     /// Notes the directories again, once they are complete. Returns the time of the latest change of any entry.
     pub(super) fn complete(&mut self, root: &OwnedFd) -> io::Result<i64> {
-        for (path, item) in self.items.iter_mut().filter(|(_, item)| item.placed == Placed::Directory) {
-            *item = Item::of(item.placed, &rustix::fs::statat(root, &**path, AtFlags::SYMLINK_NOFOLLOW)?);
+        let mut latest_ns = 0;
+        self.disk_bytes = 0;
+        self.memory_bytes = 0;
+        for (path, item) in &mut self.items {
+            match item.placed {
+                Placed::Directory => item.status.changed_ns = changed_ns(&stat(root, path)?),
+                Placed::File { blob, .. } => {
+                    self.disk_bytes = self.disk_bytes.saturating_add(blob.size_bytes)
+                }
+                Placed::Other => {}
+            }
+            self.disk_bytes = self.disk_bytes.saturating_add(ENTRY_DISK_BYTES);
+            self.memory_bytes += ENTRY_MEMORY_BYTES + path.len() as u64;
+            latest_ns = latest_ns.max(item.status.changed_ns);
         }
-        Ok(self.items.values().map(|item| item.changed_ns).max().unwrap_or(0))
+        Ok(latest_ns)
     }
 
-    /// Takes an entry out of the inventory. Returns whether it is the wanted one; any other is removed.
-    pub(super) fn claim(&mut self, root: &OwnedFd, path: &[u8], wanted: Placed) -> rustix::io::Result<bool> {
-        let Some(item) = self.items.remove(path) else { return Ok(false) };
+    /// Takes an entry of an earlier attempt for the present one, if it is the wanted one. Any other is removed.
+    pub(super) fn claim(
+        &mut self,
+        root: &OwnedFd,
+        path: &[u8],
+        wanted: Placed,
+    ) -> rustix::io::Result<Option<Claimed>> {
+        let Some(item) = self.items.get_mut(path).filter(|item| !item.is_claimed) else { return Ok(None) };
         if item.placed == wanted {
-            return Ok(true);
+            item.is_claimed = true;
+            let modified_ns = if item.was_read { None } else { Some(item.modified_ns) };
+            return Ok(Some(Claimed { status: item.status, modified_ns }));
         }
         // The byte after `/` is `0`.
         let [first, end] = [b"/", b"0"].map(|next| Box::from([path, next].concat()));
-        let below = Vec::from_iter(self.items.extract_if(first..end, |_, _| true));
-        below.iter().rev().try_for_each(|(path, item)| item.remove(root, path))?;
-        item.remove(root, path).map(|()| false)
+        let mut gone = Vec::from_iter(self.items.remove_entry(path));
+        gone.extend(self.items.extract_if(first..end, |_, _| true));
+        gone.iter().rev().try_for_each(|(path, item)| item.remove(root, path))?;
+        Ok(None)
     }
 
-    pub(super) fn remove_all(self, root: &OwnedFd) -> rustix::io::Result<()> {
-        self.items.iter().rev().try_for_each(|(path, item)| item.remove(root, path))
+    pub(super) fn remove_unclaimed(&mut self, root: &OwnedFd) -> rustix::io::Result<()> {
+        let gone = Vec::from_iter(self.items.extract_if(.., |_, item| !item.is_claimed));
+        gone.iter().rev().try_for_each(|(path, item)| item.remove(root, path))
     }
 
-    /// Moves the unchanged entries into the empty directory `to`, and returns their inventory. `from` is the number under
-    /// which their present directory is set aside; it is removed with the rest.
+    /// Checks the stamp of each entry. No process of the attempt may be left.
+    pub(super) fn survey(&mut self, root: &OwnedFd) -> Untouched {
+        let mut untouched = Untouched::default();
+        for (path, item) in &mut self.items {
+            if !stat(root, path).is_ok_and(|stat| item.check(&stat)) {
+                untouched.remove_above(path);
+            } else if item.placed == Placed::Directory {
+                untouched.add(path);
+            }
+        }
+        untouched
+    }
+
+    /// Moves the unchanged entries into the empty directory `to`, and drops the others. `from` is the number under which
+    /// their present directory is set aside; it is removed with the rest. The files in `untouched` are checked already.
     pub(super) fn salvage(
-        self,
+        &mut self,
         work: &WorkDirectory,
         from: u64,
         to: &OwnedFd,
         user: Option<UnixUser>,
-    ) -> io::Result<Inventory> {
-        let mut rest = vec![from];
-        let salvaged = self.move_unchanged(work, &mut rest, to, user);
-        rest.into_iter().for_each(|number| work.remove_aside(number));
-        let mut salvaged = salvaged?;
-        salvaged.complete(to)?;
-        Ok(salvaged)
-    }
-
-    /// An unchanged directory moves as a whole. A changed one is replaced, and its unchanged entries move one by one.
-    fn move_unchanged(
-        self,
-        work: &WorkDirectory,
-        rest: &mut Vec<u64>,
-        to: &OwnedFd,
-        user: Option<UnixUser>,
-    ) -> io::Result<Inventory> {
-        let mut salvaged = Inventory::default();
-        // The places of the replaced directories, from the work directory.
-        let mut replaced: BTreeMap<Box<[u8]>, Vec<u8>> =
-            rest.iter().map(|top| (Box::default(), name_aside(*top).into_bytes())).collect();
-        for (path, mut item) in self.items {
-            let mut parts = path.rsplitn(2, |byte| *byte == b'/');
-            let name = parts.next().unwrap_or_default();
-            let parent = parts.next().unwrap_or_default();
-            let aside = replaced.get(parent).map(|above| [above, &b"/"[..], name].concat());
-            if aside.is_none() && !salvaged.items.contains_key(parent) {
-                continue;
-            }
-            let (top, place) =
-                aside.as_deref().map_or((to.as_fd(), &*path), |place| (work.descriptor(), place));
-            let found = rustix::fs::statat(top, place, AtFlags::SYMLINK_NOFOLLOW).ok();
-            match found.filter(|stat| stat.st_ino == item.inode && item.placed != Placed::Other) {
-                Some(stat) if changed_ns(&stat) == item.changed_ns => {
-                    if aside.is_some() {
-                        rustix::fs::renameat(top, place, to, &*path)?;
-                        item = Item::of(
-                            item.placed,
-                            &rustix::fs::statat(to, &*path, AtFlags::SYMLINK_NOFOLLOW)?,
-                        );
-                    }
-                }
-                // The number of a removed inode may have come back for a symlink.
-                Some(stat)
-                    if item.placed == Placed::Directory && FileType::from_raw_mode(stat.st_mode).is_dir() =>
-                {
-                    let aside = match aside {
-                        Some(aside) => aside,
-                        None => {
-                            let number = work.move_up(to, &CString::new(&*path)?)?;
-                            rest.push(number);
-                            name_aside(number).into_bytes()
-                        }
-                    };
-                    create_directory(to, &path, user)?;
-                    replaced.insert(path.clone(), aside);
-                }
-                _ if aside.is_some() => continue,
-                _ => {
-                    item.remove(to, &path)?;
-                    continue;
-                }
-            }
-            salvaged.insert(path, item);
+        untouched: &Untouched,
+    ) -> io::Result<()> {
+        let top = (Box::default(), Directory::Replaced(name_aside(from).into_bytes()));
+        let mut salvage = Salvage { work, to, user, untouched, directories: [top].into(), rest: vec![from] };
+        let mut failure = None;
+        self.items.retain(|path, item| {
+            item.is_claimed = false;
+            failure.is_none() && salvage.entry(path, item).map_err(|error| failure = Some(error)) == Ok(true)
+        });
+        salvage.rest.into_iter().for_each(|number| work.remove_aside(number));
+        match failure {
+            Some(error) => Err(error),
+            None => self.complete(to).map(drop),
         }
-        Ok(salvaged)
+    }
+}
+
+/// The fate of a directory whose unchanged entries are salvaged.
+enum Directory {
+    /// It is unchanged, and has moved as a whole.
+    Moved { is_untouched: bool },
+    /// A new one has its place, into which they move one by one. It lies at this path from the work directory.
+    Replaced(Vec<u8>),
+}
+
+/// A move of the unchanged entries of a tree.
+struct Salvage<'a> {
+    work: &'a WorkDirectory,
+    to: &'a OwnedFd,
+    user: Option<UnixUser>,
+    untouched: &'a Untouched,
+    directories: BTreeMap<Box<[u8]>, Directory>,
+    /// The numbers of the directories that are set aside for their removal.
+    rest: Vec<u64>,
+}
+
+impl Salvage<'_> {
+    /// Returns whether an entry is in its new place. Its directory must have had its turn.
+    fn entry(&mut self, path: &[u8], item: &mut Item) -> io::Result<bool> {
+        let (parent, name) = split(path);
+        let aside = match self.directories.get(parent) {
+            None => return Ok(false),
+            Some(Directory::Moved { is_untouched: true }) if matches!(item.placed, Placed::File { .. }) => {
+                return Ok(true);
+            }
+            Some(Directory::Moved { .. }) => None,
+            Some(Directory::Replaced(above)) => Some([above, &b"/"[..], name].concat()),
+        };
+        let (top, place) =
+            aside.as_deref().map_or((self.to.as_fd(), path), |place| (self.work.descriptor(), place));
+        let found = stat(top, place).ok();
+        match found.filter(|stat| stat.st_ino == item.inode && item.placed != Placed::Other) {
+            Some(found) if item.check(&found) => {
+                if aside.is_some() {
+                    rustix::fs::renameat(top, place, self.to, path)?;
+                    item.status.changed_ns = changed_ns(&stat(self.to, path)?);
+                }
+                if item.placed == Placed::Directory {
+                    let is_untouched = self.untouched.has(path);
+                    self.directories.insert(path.into(), Directory::Moved { is_untouched });
+                }
+                Ok(true)
+            }
+            // The number of a removed inode may have come back for a symlink.
+            Some(found)
+                if item.placed == Placed::Directory && FileType::from_raw_mode(found.st_mode).is_dir() =>
+            {
+                let aside = match aside {
+                    Some(aside) => aside,
+                    None => {
+                        let number = self.work.move_up(self.to, &CString::new(path)?)?;
+                        self.rest.push(number);
+                        name_aside(number).into_bytes()
+                    }
+                };
+                create_directory(self.to, path, self.user)?;
+                *item = Item { is_claimed: false, ..Item::of(path, item.placed, &stat(self.to, path)?) };
+                self.directories.insert(path.into(), Directory::Replaced(aside));
+                Ok(true)
+            }
+            _ if aside.is_some() => Ok(false),
+            _ => {
+                item.remove(self.to, path)?;
+                Ok(false)
+            }
+        }
     }
 }

@@ -11,9 +11,12 @@ use std::time::{Duration, Instant};
 use grey_core::{AttemptId, UnixUser};
 use grey_proof::Digest;
 use parking_lot::{Mutex, MutexGuard};
+use rustix::fs::OFlags;
 
 use super::inventory::Inventory;
-use crate::directory::WorkDirectory;
+use super::untouched::Untouched;
+use crate::directory::{AttemptDirectory, WORK, WorkDirectory};
+use crate::reading::open;
 
 /// A tree with fewer entries and fewer bytes is written again about as fast.
 const MIN_ENTRIES: usize = 100;
@@ -25,6 +28,8 @@ const MAX_TREES: usize = 256;
 const FREE_SPACE_DIVISOR: u64 = 4;
 /// The time after which a tree is removed, also because its files may have been deleted from the cluster.
 const MAX_AGE: Duration = Duration::from_secs(3_600);
+/// The time for which a survey also counts for the next attempt of the same job.
+const SURVEY_LIFETIME: Duration = Duration::from_secs(1);
 const SKETCH_DIGESTS: usize = 64;
 
 /// The only attempts that may use a tree again.
@@ -59,6 +64,14 @@ pub(super) struct Tree {
     pub(super) owner: Owner,
     pub(super) sketch: Sketch,
     pub(super) inventory: Inventory,
+    pub(super) survey: Option<Survey>,
+}
+
+/// A check of all stamps of a tree, at the end of an attempt.
+pub(crate) struct Survey {
+    pub(crate) untouched: Untouched,
+    pub(crate) job: String,
+    pub(crate) begun: Instant,
 }
 
 struct Kept {
@@ -93,6 +106,7 @@ impl KeptTrees {
         &self,
         work: &WorkDirectory,
         owner: &Owner,
+        job: &str,
         sketch: &Sketch,
         to: &OwnedFd,
     ) -> io::Result<Inventory> {
@@ -103,10 +117,17 @@ impl KeptTrees {
                 own.filter_map(|(position, one)| Some((one.tree.sketch.overlap(sketch)?, position))).max();
             best.and_then(|(_, position)| kept.remove(position))
         };
-        // It is checked again, because a user's own commands can reach the data directory.
-        taken.map_or(Ok(Inventory::default()), |one| {
-            one.tree.inventory.salvage(work, one.number, to, owner.user)
-        })
+        let Some(Kept { tree: Tree { mut inventory, survey, .. }, number, .. }) = taken else {
+            return Ok(Inventory::default());
+        };
+        // A user's own commands can reach the data directory. So all files are checked again, unless that has just been
+        // done, and after the submission of this job.
+        let untouched = match survey {
+            Some(survey) if survey.job == job && survey.begun.elapsed() < SURVEY_LIFETIME => survey.untouched,
+            _ => Untouched::default(),
+        };
+        inventory.salvage(work, number, to, owner.user, &untouched)?;
+        Ok(inventory)
     }
 
     /// Notes the tree that an attempt begins with, if it has one to keep.
@@ -125,18 +146,41 @@ impl KeptTrees {
         self.state().in_use.entry(attempt).and_modify(|(_, has_ended)| *has_ended = true);
     }
 
+    /// Checks the stamps of the inputs of an attempt that has ended.
+    pub(crate) fn survey(&self, attempt: AttemptId, directory: &AttemptDirectory) -> Untouched {
+        let Ok(root) = open(directory.descriptor(), WORK.as_bytes(), OFlags::DIRECTORY) else {
+            return Untouched::default();
+        };
+        // Other attempts must not wait for the lock meanwhile.
+        let Some((mut tree, true)) = self.state().in_use.remove(&attempt) else {
+            return Untouched::default();
+        };
+        let untouched = tree.inventory.survey(&root);
+        self.state().in_use.insert(attempt, (tree, true));
+        untouched
+    }
+
+    /// Notes a survey that still holds after the outputs of its attempt were taken.
+    pub(crate) fn surveyed(&self, attempt: AttemptId, survey: Survey) {
+        if let Some((tree, _)) = self.state().in_use.get_mut(&attempt) {
+            tree.survey = Some(survey);
+        }
+    }
+
     /// Keeps the unchanged inputs of an attempt whose directory is about to be removed.
     pub(crate) fn keep(&self, work: &WorkDirectory, attempt: AttemptId) {
         let Some((mut tree, true)) = self.state().in_use.remove(&attempt) else { return };
         let Ok((number, directory)) = work.create_aside() else { return };
-        let salvaged = work.set_inputs_aside(attempt).and_then(|from| {
-            std::mem::take(&mut tree.inventory).salvage(work, from, &directory, tree.owner.user)
-        });
+        let none = Untouched::default();
+        let untouched = tree.survey.as_ref().map_or(&none, |survey| &survey.untouched);
+        let salvaged = work
+            .set_inputs_aside(attempt)
+            .and_then(|from| tree.inventory.salvage(work, from, &directory, tree.owner.user, untouched));
         match salvaged
             .inspect_err(|error| tracing::debug!(task = %attempt.task, %error, "inputs were not kept"))
         {
-            Ok(inventory) if is_worth_keeping(&inventory) => {
-                let kept = Kept { tree: Tree { inventory, ..tree }, number, since: Instant::now() };
+            Ok(()) if is_worth_keeping(&tree.inventory) => {
+                let kept = Kept { tree, number, since: Instant::now() };
                 self.state().kept.push_back(kept);
                 self.trim(work);
             }

@@ -9,6 +9,7 @@ pub(crate) mod overlay;
 mod placer;
 mod stored;
 mod times;
+pub(crate) mod untouched;
 
 use std::cell::OnceCell;
 use std::collections::VecDeque;
@@ -199,7 +200,7 @@ impl Inputs {
         let name = placement.owner.clone().filter(|_| records_every_change(&placer.root));
         let owner = name.map(|name| Owner { name, user: placement.user });
         if let Some(owner) = &owner {
-            placer.reuse(self.kept.take(placement.work, owner, &sketch, &placer.root)?);
+            placer.reuse(self.kept.take(placement.work, owner, &execution.job, &sketch, &placer.root)?);
         }
         for ((file, source), time) in files.iter().zip(&execution.inputs).zip(file_times) {
             placer.listed(file, source, time).map_err(|fault| fault.at(&file.path))?;
@@ -228,7 +229,12 @@ impl Inputs {
                 placer.directories_of_output(pattern)?;
             }
         }
-        Ok(placer.finish()?.zip(owner).map(|(inventory, owner)| Tree { owner, sketch, inventory }))
+        Ok(placer.finish()?.zip(owner).map(|(inventory, owner)| Tree {
+            owner,
+            sketch,
+            inventory,
+            survey: None,
+        }))
     }
 
     fn listing(&self, directory: &InputDirectory, pack: &LazyPack<'_>) -> Result<Arc<Listing>, NotPlaced> {

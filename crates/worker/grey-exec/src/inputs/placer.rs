@@ -17,8 +17,8 @@ use grey_proof::{DIRECTORY_MARK, Digest};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Stat, Uid};
 use rustix::io::Errno;
 
-use super::baseline::NewBaseline;
-use super::inventory::{Inventory, Placed};
+use super::baseline::{NewBaseline, Status};
+use super::inventory::{Claimed, Inventory, Placed};
 use super::kept::{MAX_MEMORY_BYTES, is_worth_keeping};
 use super::modes::{HEAD_BYTES, create_directory, directory_mode, file_mode, hand_over};
 use super::overlay::{Layers, Links};
@@ -69,10 +69,10 @@ pub(super) struct Placer<'a> {
     replaced: Option<Vec<u8>>,
     /// Directories get their times last, because each new entry changes them.
     directory_times: Vec<(Vec<u8>, i64)>,
-    /// The entries of an earlier attempt that no input has needed so far.
-    unclaimed: Inventory,
-    /// The placed entries, if a later attempt may use them.
-    inventory: Option<Inventory>,
+    /// The entries of an earlier attempt, and those that are placed.
+    inventory: Inventory,
+    /// Whether the inventory gets all entries, so that a later attempt may use them.
+    keeps_inventory: bool,
 }
 
 fn failure(path: &[u8], error: Errno) -> NotPlaced {
@@ -105,8 +105,8 @@ impl<'a> Placer<'a> {
             baseline: NewBaseline::new(has_outputs),
             replaced: None,
             directory_times: Vec::new(),
-            unclaimed: Inventory::default(),
-            inventory: None,
+            inventory: Inventory::default(),
+            keeps_inventory: false,
         })
     }
 
@@ -121,8 +121,8 @@ impl<'a> Placer<'a> {
 
     /// Uses the entries that the directory has from an earlier attempt, and notes all for a later one.
     pub(super) fn reuse(&mut self, present: Inventory) {
-        self.unclaimed = present;
-        self.inventory = Some(Inventory::default());
+        self.inventory = present;
+        self.keeps_inventory = true;
     }
 
     pub(super) fn listed(
@@ -247,12 +247,15 @@ impl<'a> Placer<'a> {
 
     /// Returns the inventory, if the inputs are worth keeping and every change of them is bound to show.
     pub(super) fn finish(mut self) -> io::Result<Option<Inventory>> {
-        std::mem::take(&mut self.unclaimed).remove_all(&self.root)?;
+        self.inventory.remove_unclaimed(&self.root)?;
         self.directory_times.iter().try_for_each(|(path, time_ns)| self.set_time(path, *time_ns))?;
-        let mut inventory = self.inventory.filter(is_worth_keeping);
-        let latest_ns = inventory.as_mut().map_or(Ok(0), |inventory| inventory.complete(&self.root))?;
+        let latest_ns = self.inventory.complete(&self.root)?;
+        if !self.keeps_inventory || !is_worth_keeping(&self.inventory) {
+            self.baseline.write(self.attempt, 0)?;
+            return Ok(None);
+        }
         let is_reliable = self.baseline.write(self.attempt, latest_ns)?;
-        Ok(inventory.filter(|_| is_reliable))
+        Ok(is_reliable.then_some(self.inventory))
     }
 
     fn set_time(&self, path: &[u8], time_ns: i64) -> rustix::io::Result<()> {
@@ -286,9 +289,9 @@ impl<'a> Placer<'a> {
 
     /// Creates a directory, unless it is there.
     fn directory(&mut self, path: &[u8]) -> rustix::io::Result<()> {
-        let placed = match self.unclaimed.claim(&self.root, path, Placed::Directory)? {
-            true => rustix::fs::utimensat(&self.root, path, &TOUCHED, AtFlags::SYMLINK_NOFOLLOW),
-            false => create_directory(&self.root, path, self.placement.user),
+        let placed = match self.inventory.claim(&self.root, path, Placed::Directory)? {
+            Some(_) => rustix::fs::utimensat(&self.root, path, &TOUCHED, AtFlags::SYMLINK_NOFOLLOW),
+            None => create_directory(&self.root, path, self.placement.user),
         };
         match placed {
             Err(Errno::EXIST) if FileType::from_raw_mode(self.stat(path)?.st_mode).is_dir() => Ok(()),
@@ -306,7 +309,7 @@ impl<'a> Placer<'a> {
     }
 
     fn link(&mut self, path: &[u8], target: &[u8], time_ns: Option<i64>) -> rustix::io::Result<()> {
-        self.unclaimed.claim(&self.root, path, Placed::Other)?;
+        self.inventory.claim(&self.root, path, Placed::Other)?;
         rustix::fs::symlinkat(target, &self.root, path)?;
         time_ns.map_or(Ok(()), |time_ns| self.set_time(path, time_ns))?;
         hand_over(&self.root, path, self.placement.user)?;
@@ -320,13 +323,13 @@ impl<'a> Placer<'a> {
 
     /// Notes a directory or a symlink.
     fn note(&mut self, path: &[u8], placed: Placed, stat: &Stat) {
-        self.baseline.add(path, stat);
-        self.add_to_inventory(path, placed, stat);
+        let status = self.add_to_inventory(path, placed, stat);
+        self.baseline.add(status);
     }
 
-    fn add_to_inventory(&mut self, path: &[u8], placed: Placed, stat: &Stat) {
-        self.inventory.iter_mut().for_each(|inventory| inventory.add(path, placed, stat));
-        self.inventory.take_if(|inventory| inventory.memory_bytes > MAX_MEMORY_BYTES);
+    fn add_to_inventory(&mut self, path: &[u8], placed: Placed, stat: &Stat) -> Status {
+        self.keeps_inventory &= self.inventory.memory_bytes <= MAX_MEMORY_BYTES;
+        if self.keeps_inventory { self.inventory.add(path, placed, stat) } else { Status::of(path, stat) }
     }
 
     /// The inner error is that of the file's name.
@@ -344,7 +347,12 @@ impl<'a> Placer<'a> {
         let time_ns = time_ns.unwrap_or_else(|| in_ns(self.baseline.time()));
         let is_private = self.private.has(path);
         let mut placed = Placed::File { blob, executable, is_private };
-        let stat = if self.unclaimed.claim(&self.root, path, placed).map_err(io::Error::from)? {
+        let claimed = self.inventory.claim(&self.root, path, placed).map_err(io::Error::from)?;
+        let stat = if let Some(Claimed { status, modified_ns }) = claimed {
+            if modified_ns == Some(time_ns) {
+                self.baseline.add_file(status, blob);
+                return Ok(Ok(()));
+            }
             // All its times are then those of a new copy, so none tells whether the last task has read it.
             self.set_time(path, time_ns).and_then(|()| self.stat(path))
         } else {
@@ -369,8 +377,8 @@ impl<'a> Placer<'a> {
             self.set_attributes(&file, if is_private { mode & Mode::RWXU } else { mode }, time_ns)
         };
         let stat = stat.map_err(io::Error::from)?;
-        self.baseline.add_file(path, &stat, blob);
-        self.add_to_inventory(path, placed, &stat);
+        let status = self.add_to_inventory(path, placed, &stat);
+        self.baseline.add_file(status, blob);
         Ok(Ok(()))
     }
 

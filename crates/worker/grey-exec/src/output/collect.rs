@@ -44,6 +44,8 @@ pub(crate) struct Collected {
     pub(crate) is_over_limit: bool,
     pub(crate) changes: Option<Vec<u8>>,
     pub(crate) private: Option<Box<[String]>>,
+    /// Whether a file of an untouched directory may be among them. Storing it gives it another name, and so another stamp.
+    pub(crate) may_have_inputs: bool,
 }
 
 /// A match at its path in the result.
@@ -233,6 +235,7 @@ fn take_all(
 pub(crate) fn collect(
     directory: &AttemptDirectory,
     spec: &TaskSpec,
+    baseline: &Baseline,
     left_bytes: u64,
     is_resumed: bool,
 ) -> Result<Collected, Refusal> {
@@ -241,8 +244,7 @@ pub(crate) fn collect(
         None => (OUTPUT_FILES, ENTRIES),
     };
     let unmoved = if keeps_all(spec) { super::strays::gather(directory).err() } else { None };
-    let baseline = Baseline::read(directory);
-    let places = search(directory, spec, &baseline, max_entries)?;
+    let places = search(directory, spec, baseline, max_entries)?;
     let (mut chosen, clashes) = choose(&places);
     let is_unsearched = places.iter().any(|place| !place.is_complete);
     let cut = keep_at_most(&mut chosen, max_files).or_else(|| {
@@ -259,13 +261,13 @@ pub(crate) fn collect(
     left_out.extend(refused);
     let without_file = spec.outputs.iter().enumerate().find(|(number, _)| !found.contains(number));
     let new =
-        if is_exact || keeps_all(spec) { Vec::new() } else { new_files(directory, spec, &baseline, &places) };
+        if is_exact || keeps_all(spec) { Vec::new() } else { new_files(directory, spec, baseline, &places) };
     let dropped = dropped(&new, &chosen);
     let missing =
         cut.or_else(|| without_file.map(|one| missing(one, &left_out, dropped.as_deref(), directory)));
     let lost = left_out.iter().find(|(_, patterns)| is_exact && !patterns.is_empty());
     let missing = missing.or(lost.map(|(why, _)| why.clone()));
-    let removed = removed(directory, spec);
+    let removed = removed(directory, spec, baseline);
     let changes = super::changes::list(spec, &places, &removed, chosen.iter().map(|one| one.path));
     let private = super::private::list(directory, spec, &places, chosen.iter().map(|one| one.path));
     let links = (!links.is_empty())
@@ -282,7 +284,11 @@ pub(crate) fn collect(
     left_out
         .extend(unmoved.map(|error| (format!("a file in `~` or `..` cannot be kept: {error}"), Vec::new())));
     left_out.splice(..0, lost_with_checkpoint(directory).map(|why| (why, Vec::new())));
-    Ok(Collected { files, missing, left_out: summary(&left_out), dropped, is_over_limit, changes, private })
+    let mut sources = chosen.iter().filter_map(|one| one.source);
+    let may_have_inputs =
+        sources.any(|(_, one)| one.kind == FileType::Symlink || baseline.untouched.has_parent_of(&one.path));
+    let left_out = summary(&left_out);
+    Ok(Collected { files, missing, left_out, dropped, is_over_limit, changes, private, may_have_inputs })
 }
 
 fn summary(left_out: &[(String, Vec<usize>)]) -> Option<(NoteKind, String)> {
@@ -297,9 +303,9 @@ fn lost_with_checkpoint(directory: &AttemptDirectory) -> Option<String> {
 }
 
 /// The removed entries that the task's outputs would cover.
-fn removed(directory: &AttemptDirectory, spec: &TaskSpec) -> Vec<Vec<u8>> {
+fn removed(directory: &AttemptDirectory, spec: &TaskSpec, baseline: &Baseline) -> Vec<Vec<u8>> {
     let patterns = patterns(spec);
-    let mut paths = removed_from_project(directory);
+    let mut paths = removed_from_project(directory, &baseline.untouched);
     paths.retain(|path| patterns.iter().any(|one| *one == EVERYTHING || is_below(path, one.as_bytes())));
     paths
 }

@@ -113,6 +113,10 @@ impl<'a> Search<'a> {
         self.baseline.is_some_and(|baseline| baseline.has(self.root.as_fd(), path, self.trusts_stamps))
     }
 
+    fn is_untouched(&self, directory: &[u8]) -> bool {
+        self.baseline.is_some_and(|baseline| baseline.untouched.has(directory))
+    }
+
     /// Whether an entry that matches is an output. `named_by` is the pattern that names a directory above it.
     fn is_output(&self, path: &[u8], named_by: Option<usize>) -> bool {
         named_by.is_some_and(|number| self.is_whole.get(number) == Some(&true)) || !self.is_input(path)
@@ -141,7 +145,8 @@ impl<'a> Search<'a> {
 
     fn subdirectory(&mut self, path: Vec<u8>, above: &Waiting) -> Result<Waiting, Refusal> {
         let named_by = self.named_by(&path).into_iter().chain(above.named_by).min();
-        let is_skipped = named_by.is_none() && (above.is_skipped || self.skips(&path));
+        let is_skipped =
+            named_by.is_none() && (above.is_skipped || self.is_untouched(&path) || self.skips(&path));
         let may_match = named_by.is_some() || self.may_match_below(&path, is_skipped)?;
         Ok(Waiting { path, named_by, may_match, is_skipped })
     }
@@ -203,7 +208,8 @@ impl<'a> Search<'a> {
                     let directory = self.subdirectory(below, &present)?;
                     if directory.may_match {
                         waiting.push_back(directory)
-                    } else {
+                    } else if !self.is_untouched(&directory.path) {
+                        // A new name changes the stamp of a file, so no output has one in an untouched directory.
                         last.push(directory)
                     }
                     continue;

@@ -10,6 +10,7 @@ import shutil
 import struct
 import sys
 from pathlib import Path
+from stat import S_ISREG
 
 GET_FLAGS, SET_FLAGS, NO_DUMP = 0x80086601, 0x40086602, 0x40
 # An ACL that gives the user 7 the right to read.
@@ -32,7 +33,9 @@ def describe(paths):
     facts = {path: path.lstat() for path in paths}
     for path, stat in facts.items():
         modified = stat.st_mtime_ns if stat.st_mtime < 2e6 else stat.st_mtime_ns > begun - 1.1e9
-        line = [path, oct(stat.st_mode), stat.st_uid, stat.st_gid, stat.st_nlink, modified, stat.st_atime_ns >= begun]
+        # A file shows when it was placed, but not that an earlier task has read it.
+        accessed = stat.st_atime_ns <= stat.st_ctime_ns if S_ISREG(stat.st_mode) else stat.st_atime_ns >= begun
+        line = [path, oct(stat.st_mode), stat.st_uid, stat.st_gid, stat.st_nlink, modified, accessed]
         if path.is_symlink():
             line += [path.readlink()]
         else:

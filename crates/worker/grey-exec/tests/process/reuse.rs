@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use grey_agent::{Execution, Executor};
+use grey_agent::{Captured, Execution, Executor};
 use grey_core::{DirectoryReference, InputDirectory, Outcome, SandboxLevel, TaskSpec};
 use grey_directory::{Blob, Builder, Kind, LARGE_FILE_BYTES, encode_times, walk_order};
 use grey_proof::Digest;
@@ -20,6 +20,11 @@ pub(crate) const TESTS: &[Test] = &[
         "task_after_random_changes_sees_what_a_fresh_worker_shows",
         task_after_random_changes_sees_what_a_fresh_worker_shows,
     ),
+    (
+        "outputs_after_random_changes_are_those_of_a_worker_without_reuse",
+        outputs_after_random_changes_are_those_of_a_worker_without_reuse,
+    ),
+    ("input_that_was_stored_as_an_output_is_not_reused", input_that_was_stored_as_an_output_is_not_reused),
     (
         "inputs_are_reused_only_by_their_person_in_a_namespace",
         inputs_are_reused_only_by_their_person_in_a_namespace,
@@ -125,7 +130,8 @@ fn of_person(person: &str, mut spec: TaskSpec) -> TaskSpec {
 
 fn reused_by(rig: &Rig, tenant: &str, spec: TaskSpec) -> String {
     let execution = Project::of_files().execution(rig, spec, false);
-    output_of(rig, Execution { tenant: tenant.into(), ..execution })
+    let job = format!("j{}", execution.attempt.task.0);
+    output_of(rig, Execution { tenant: tenant.into(), job, ..execution })
 }
 
 fn reused(rig: &Rig, tenant: &str) -> String {
@@ -181,6 +187,54 @@ fn task_after_random_changes_sees_what_a_fresh_worker_shows() {
         }
         assert!(reused_files > ROUNDS * 40, "only {reused_files} files were used again");
     }
+}
+
+/// A worker that keeps inputs passes over the directories that are untouched. The other one looks at every file.
+fn outputs_after_random_changes_are_those_of_a_worker_without_reuse() {
+    if !require("temporary-disk") || !require("python3") {
+        return;
+    }
+    let rigs = [SandboxLevel::PidNamespace, SandboxLevel::ProcessGroup].map(|level| Rig::with(level, 1));
+    let mut outputs = 0;
+    for round in 0..ROUNDS {
+        let [kept, plain] = rigs.each_ref().map(|rig| {
+            let line = format!("exec /usr/bin/python3 -c \"$0\" {round} {} >/dev/null", round % 8);
+            let mut spec = of_person("ada", script(&line));
+            spec.command.push(include_str!("reuse.py").to_owned());
+            let patterns = [&["**"][..], &["**", "1/2"], &["*/*/3"]][round as usize % 3];
+            spec.options.optional_outputs = Some(patterns.iter().map(ToString::to_string).collect());
+            let executed = rig.run_execution(Project::of_files().execution(rig, spec, true));
+            rig.executor.release(executed.attempt);
+            let files = executed.files.into_iter().map(|file| match file.content {
+                // The paths of its packs differ between workers.
+                Captured::Directory(directory, _) => (file.path, Captured::Directory(directory, Vec::new())),
+                content => (file.path, content),
+            });
+            (executed.outcome, Vec::from_iter(files), executed.message)
+        });
+        assert_eq!(kept, plain, "round {round}");
+        outputs += kept.1.len();
+    }
+    assert!(outputs > 50, "only {outputs} outputs");
+}
+
+fn input_that_was_stored_as_an_output_is_not_reused() {
+    if !require("temporary-disk") {
+        return;
+    }
+    let rig = Rig::new();
+    let mut project = Project::of_files();
+    project.0.insert("1/2/large".to_owned(), Thing::File(255));
+    let mut spec = of_person("ada", script("true"));
+    spec.outputs = vec!["1/2".to_owned()];
+    let executed = rig.run_execution(project.execution(&rig, spec, true));
+    let large = executed.files.iter().find(|file| file.path == b"1/2/large").unwrap();
+    let Captured::File { path, .. } = &large.content else { panic!("{large:?}") };
+    // As the store does.
+    std::fs::hard_link(path, rig.root.path().join("blob")).unwrap();
+    rig.executor.release(executed.attempt);
+    let next = of_person("ada", script("stat -c %h 1/2/large"));
+    assert_eq!(output_of(&rig, project.execution(&rig, next, true)), "1\n");
 }
 
 fn inputs_are_reused_only_by_their_person_in_a_namespace() {
