@@ -33,8 +33,6 @@ const CHANGED_TASK_BYTES: u64 = 16;
 /// The maximum of full steps before the outputs are drained. A caller makes several calls in one turn, and messages
 /// leave at its end.
 const STEPS_UNTIL_DRAINED: u64 = 4;
-/// The engine returns committed entries in this many parts of a step, because a part is applied as a whole.
-const PARTS_OF_STEP: u64 = 64;
 /// The cost of an entry in addition to its content, in bytes.
 pub(crate) const ENTRY_BYTES: u64 = 64;
 const INFLIGHT_MESSAGES: usize = 64;
@@ -232,7 +230,9 @@ impl Replica {
             check_quorum: true,
             pre_vote: true,
             max_uncommitted_size: UNCOMMITTED_BYTES,
-            max_committed_size_per_ready: (limits.committed_bytes / PARTS_OF_STEP).max(1),
+            // The entries of a ready are applied together, and a few bytes can end thousands of attempts. So each
+            // ready has 1 entry.
+            max_committed_size_per_ready: 1,
             ..Config::default()
         };
         let engine = RawNode::new(&config, window, &slog::Logger::root(slog::Discard, slog::o!()))?;

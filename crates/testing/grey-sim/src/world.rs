@@ -526,7 +526,8 @@ impl World {
         let (cluster, founded_term) = (self.cluster, self.founded_term);
         let Some(server) = self.nodes.get(index).and_then(Node::server) else { return Ok(()) };
         let replica = server.replica();
-        if !replica.leads() {
+        // A real server drains its outputs once in a turn. A request here would give this turn a second step.
+        if !replica.leads() || replica.is_behind() {
             return Ok(());
         }
         if replica.state().meta().cluster.is_none() && replica.term() > founded_term {

@@ -1,7 +1,7 @@
 //! Elections, durability and membership of a cluster of replicas.
 
-use grey_core::{Answer, Command};
-use grey_replica::{MemberChange, Membership, Recovered, ReplicaError, Ticket};
+use grey_core::{Answer, Cancel, Command, Resources, Target, TenantId};
+use grey_replica::{MemberChange, Membership, Output, Recovered, ReplicaError, Ticket};
 
 use crate::replicas::{Cluster, Disk, bootstrap, forgetful, register, submit};
 
@@ -25,6 +25,39 @@ fn proposal_is_acknowledged_only_after_it_is_durable() {
     cluster.servers.get_mut(&1).unwrap().hold_disk = false;
     cluster.settle();
     assert!(matches!(cluster.answer(1, held), Some(Answer::Submitted { .. })));
+}
+
+#[test]
+fn step_ends_after_the_entry_that_uses_up_its_budget() {
+    let mut cluster = Cluster::new(1);
+    cluster.found(1);
+    let Command::RegisterWorker(mut worker) = register() else { panic!("no registration") };
+    worker.slots = 16_000;
+    worker.capacity = Resources { cpu_millicores: 2_000_000, memory_bytes: 1 << 30, disk_bytes: 0 };
+    cluster.propose(1, Command::RegisterWorker(worker));
+    let jobs = [(); 6].map(|()| {
+        let ticket = cluster.propose(1, submit(2_500));
+        let Some(Answer::Submitted { job, .. }) = cluster.answer(1, ticket) else { panic!("not submitted") };
+        job
+    });
+    // Given: cancels of a few bytes each are committed together.
+    cluster.servers.get_mut(&1).unwrap().hold_disk = true;
+    for job in jobs {
+        cluster.propose(
+            1,
+            Command::Cancel(Cancel { tenant: TenantId(1), target: Target::Job(job), wall_ms: 1 }),
+        );
+    }
+    let server = cluster.servers.get_mut(&1).unwrap();
+    let last = server.unsynced.back().unwrap().number;
+    server.unsynced.drain(..).for_each(|batch| server.disk.lock().unwrap().write(batch));
+    cluster.replica(1).persisted(last).unwrap();
+    assert!(cluster.replica(1).is_behind());
+    let is_cancel = |output: &Output| match output {
+        Output::Applied { applied, .. } => matches!(applied.answer, Ok(Answer::Cancelled { .. })),
+        _ => false,
+    };
+    assert_eq!(cluster.replica(1).outputs().filter(is_cancel).count(), 1);
 }
 
 #[test]
