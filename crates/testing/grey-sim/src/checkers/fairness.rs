@@ -1,8 +1,8 @@
 //! Fairness between tenants and order within one: plans do not keep skipping a task that needs no more than the tasks
 //! that they place.
 //!
-//! A plan is made from one state and applied to a later one, so a single placement may look unfair although it was
-//! fair. Therefore the limit is a number of plans.
+//! A plan is made from one state and applied to a later one. So a tenant counts as richer only if it was in every state
+//! since the plan before. A plan also skips a task that began to wait meanwhile, so the limit is a number of plans.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,8 @@ pub struct Fairness {
     index: u64,
     /// Service that each tenant has received.
     service: BTreeMap<TenantId, u128>,
+    /// Its lowest and its highest value since the last plan.
+    ranges: BTreeMap<TenantId, (u128, u128)>,
     waiting: Waiting,
     unfair: BTreeMap<TaskId, u32>,
     overtaken: BTreeMap<TaskId, u32>,
@@ -54,6 +56,11 @@ fn waiting(state: &State) -> Waiting {
 }
 
 impl Fairness {
+    /// The service that the latest entry has added.
+    fn charged(&self, state: &State, tenant: TenantId) -> u128 {
+        state.service_so_far(tenant).saturating_sub(self.service.get(&tenant).copied().unwrap_or(0))
+    }
+
     fn judge(&mut self, state: &State, placed: &[Placed], now: &Waiting) -> Result<(), String> {
         let reserved = LazyCell::new(|| grey_core::reserved_service(state));
         let mut groups: BTreeMap<TaskId, TaskId> = BTreeMap::new();
@@ -68,11 +75,12 @@ impl Fairness {
             };
             let Some(needs) = state.spec(group).map(|spec| spec.resources) else { continue };
             let tenant = job.info.tenant;
-            let own = self.service.get(&tenant).copied().unwrap_or(0);
-            let largest = state.service_so_far(tenant).saturating_sub(own);
+            let own = self.ranges.get(&tenant).map_or(0, |(lowest, _)| *lowest);
+            let largest = self.charged(state, tenant);
             for (other, line) in self.waiting.iter().filter(|(other, _)| **other != tenant) {
                 // The poorer tenant has less after the plan than the richer one had before it.
-                let theirs = state.service_so_far(*other);
+                let theirs =
+                    self.ranges.get(other).map_or(0, |(_, highest)| *highest) + self.charged(state, *other);
                 if theirs + 2 * largest >= own {
                     continue;
                 }
@@ -153,6 +161,14 @@ impl Checker for Fairness {
         }
         self.index = *index;
         self.service = state.tenants().keys().map(|id| (*id, state.service_so_far(*id))).collect();
+        if !placed.is_empty() {
+            self.ranges.clear();
+        }
+        for (tenant, service) in &self.service {
+            let (lowest, highest) = self.ranges.entry(*tenant).or_insert((*service, *service));
+            *lowest = (*lowest).min(*service);
+            *highest = (*highest).max(*service);
+        }
         self.overtaken.retain(|task, _| now.values().any(|line| line.contains_key(task)));
         self.waiting = now;
         Ok(())
