@@ -742,8 +742,11 @@ impl Agent {
                 .collect();
             let sequence = self.next_sequence;
             let has_record = self.outbox.send_next(sequence);
-            let wants_more = self.in_flight.is_empty() && self.slots() > 2 * self.announced_slots;
-            if !has_record && !wants_more && (started.is_empty() || !self.in_flight.is_empty()) {
+            let wants_more = self.slots() > 2 * self.announced_slots;
+            // The leader can then move the attempts that wait here to other workers.
+            let wants_fewer = self.slots() < self.announced_slots && self.has_surplus();
+            let has_news = self.in_flight.is_empty() && (wants_more || wants_fewer);
+            if !has_record && !has_news && (started.is_empty() || !self.in_flight.is_empty()) {
                 break;
             }
             for attempt in &started {

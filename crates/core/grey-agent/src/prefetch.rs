@@ -6,6 +6,9 @@ use grey_core::limits;
 pub(crate) const GATHER_US: u64 = 20_000;
 /// A window of measurement, in microseconds.
 const WINDOW_US: u64 = 50_000;
+/// A worker that runs as many attempts as it may holds no more further ones than it has completed in this time, or twice
+/// this time. In microseconds.
+const RECENT_US: u64 = 1_000_000;
 /// The lower limit of the report loop, in microseconds, because a faster one is not measured reliably.
 const MIN_LOOP_US: u64 = 2_000;
 
@@ -16,6 +19,10 @@ pub(crate) struct Prefetch {
     window_us: u64,
     completed: u64,
     rate_per_s: u64,
+    /// The age of the present period of [`RECENT_US`].
+    period_us: u64,
+    /// The attempts that were completed in that period, and in the one before.
+    recent: [u64; 2],
     loop_us: u64,
     slots: u32,
 }
@@ -24,7 +31,17 @@ impl Prefetch {
     /// `parallel` attempts may run at once.
     pub(crate) fn new(parallel: u32) -> Prefetch {
         let slots = parallel.saturating_mul(2).clamp(1, limits::WORKER_SLOTS);
-        Prefetch { parallel, window_us: 0, completed: 0, rate_per_s: 0, loop_us: MIN_LOOP_US, slots }
+        Prefetch {
+            parallel,
+            window_us: 0,
+            completed: 0,
+            rate_per_s: 0,
+            period_us: 0,
+            // Until it knows better, a worker expects short attempts.
+            recent: [0, parallel.into()],
+            loop_us: MIN_LOOP_US,
+            slots,
+        }
     }
 
     /// The number of attempts to hold.
@@ -49,13 +66,21 @@ impl Prefetch {
         let measured = self.completed.saturating_mul(1_000_000) / self.window_us.max(1);
         // Rising at once and falling by half, so that a pause of one window does not starve the next.
         self.rate_per_s = measured.max(self.rate_per_s.midpoint(measured));
+        self.period_us = self.period_us.saturating_add(self.window_us);
+        if self.period_us >= RECENT_US {
+            self.period_us = 0;
+            self.recent = [0, self.recent[0]];
+        }
+        self.recent[0] = self.recent[0].saturating_add(self.completed);
         (self.window_us, self.completed) = (0, 0);
         // A finished attempt keeps its slot while its result gathers. A worker without work for that time would report
         // every few results, and idle in between.
         let cycle_us = self.loop_us.saturating_add(GATHER_US);
         // Twice, because the next report leaves when the one before has been answered.
         let ahead = self.rate_per_s.saturating_mul(cycle_us) / 500_000;
-        let wanted = u64::from(self.parallel.saturating_mul(2)).saturating_add(ahead);
+        let parallel = u64::from(self.parallel);
+        let next = self.recent[0].saturating_add(self.recent[1]).min(parallel);
+        let wanted = parallel.saturating_add(next).saturating_add(ahead);
         self.slots = u32::try_from(wanted).unwrap_or(u32::MAX).clamp(1, limits::WORKER_SLOTS);
     }
 }
@@ -78,7 +103,11 @@ mod tests {
         for _ in 0..20 {
             prefetch.elapse(50_000);
         }
-        assert_eq!(prefetch.slots(), 4, "an idle worker asks for little");
+        assert_eq!(prefetch.slots(), 4, "a worker that has paused asks for little");
+        for _ in 0..20 {
+            prefetch.elapse(50_000);
+        }
+        assert_eq!(prefetch.slots(), 2, "a worker that completes nothing asks only for what may run");
         prefetch.completed(u64::MAX / 2_000_000);
         prefetch.elapse(50_000);
         assert_eq!(prefetch.slots(), limits::WORKER_SLOTS);

@@ -277,6 +277,11 @@ impl ProcessExecutor {
         accepted.into_iter().for_each(|attempt| self.stop(attempt, StopReason::Infrastructure));
     }
 
+    /// The number of attempts that run at the same time, within the limit of descriptors.
+    pub fn max_running(&self) -> usize {
+        self.shared.options.max_running
+    }
+
     /// Attempts of an earlier executor, running or ended. The caller adopts or releases each.
     pub fn adoptable(&self) -> Vec<Adoptable> {
         let state = self.shared.state();

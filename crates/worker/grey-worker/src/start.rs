@@ -39,10 +39,8 @@ use super::labels::{OwnAddress, follow_labels};
 use super::local_server::LocalServer;
 use super::thread::{Leader, Lifetime, Worker, WorkerWiring};
 
-/// Attempts that the worker gives to its executors at once; their resources bound them further.
-const MAX_ATTEMPTS: u32 = 1_024;
-/// Processes that run at once.
-const MAX_PROCESSES: usize = 256;
+/// Attempts that run at once; their resources bound them further.
+const MAX_ATTEMPTS: usize = 1_024;
 /// By default, download caches may take this fraction of the disk.
 pub const DOWNLOAD_CACHE_PART: u64 = 10;
 
@@ -52,7 +50,7 @@ pub fn process_options(data_dir: &Path, launcher: PathBuf) -> Result<ProcessOpti
         work_dir: data_dir.join("attempts"),
         launcher,
         shim_socket: None,
-        max_running: MAX_PROCESSES,
+        max_running: MAX_ATTEMPTS,
         descriptors: raise_descriptors(),
         resources: machine_resources(data_dir)?,
         default_limits: TaskLimits::default(),
@@ -166,7 +164,8 @@ pub fn start_worker(
         abilities: capabilities.abilities.clone(),
         labels,
         devices,
-        parallel: MAX_ATTEMPTS,
+        // An attempt that waited in the executor could not move to another worker.
+        parallel: u32::try_from(process.max_running()).unwrap_or(u32::MAX),
         salt_seed: random()?,
     };
     let executor = Arc::downgrade(&process);

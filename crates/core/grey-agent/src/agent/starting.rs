@@ -102,6 +102,12 @@ impl Agent {
         }
     }
 
+    /// Whether the worker runs as many attempts as it may, and has more waiting ones than it wants.
+    pub(super) fn has_surplus(&self) -> bool {
+        let unfinished = self.waiting.len().saturating_add(self.running_count as usize);
+        self.running_count >= self.options.parallel && unfinished > self.slots() as usize
+    }
+
     fn start(&mut self, attempt: AttemptId) {
         let Some(held) = self.held.get_mut(&attempt) else { return };
         held.phase = HeldPhase::Running;

@@ -29,13 +29,16 @@ struct Prefetched<'a> {
 
 /// Attempts to revoke, by worker, at most `budget` of them. An attempt is revoked in 4 cases:
 /// - its worker has prefetched too many,
-/// - another worker has room for it,
+/// - another worker has room for it, while it waits for resources or is beyond its worker's slots,
 /// - its worker is stalled, and preemption is on, a task has a reservation, or tasks of another tenant or rank would
 ///   overtake it elsewhere,
 /// - it blocks a task that goes first, by priority within its tenant or by service between tenants.
 pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<AttemptId>> {
     let mut asked: BTreeMap<WorkerId, Vec<AttemptId>> = BTreeMap::new();
-    if state.seats.overfull.is_empty() {
+    let is_reachable = |row: &Worker| row.presence != Presence::Lost && !row.is_suspect();
+    let crowded =
+        Vec::from_iter(state.workers.iter().filter(|(_, row)| row.held > row.slots && is_reachable(row)));
+    if state.seats.overfull.is_empty() && crowded.is_empty() {
         return asked;
     }
     // Tasks that can be placed at once need no revocation.
@@ -45,10 +48,7 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
     let has_reservations = !planner.room.reserved.is_empty();
     let (mut left, mut looked_at) = (budget, 0);
     for (_, worker) in &state.seats.overfull {
-        let Some(row) = state.workers.get(worker) else { continue };
-        if row.presence == Presence::Lost || row.is_suspect() {
-            continue;
-        }
+        let Some(row) = state.workers.get(worker).filter(|row| is_reachable(row)) else { continue };
         looked_at += state.occupants.get(worker).map_or(0, |tasks| tasks.len());
         if looked_at > MAX_ATTEMPTS_CHECKED {
             break;
@@ -92,6 +92,23 @@ pub(crate) fn to_revoke(state: &State, budget: u32) -> BTreeMap<WorkerId, Vec<At
             }
         }
     }
+    // A worker also limits the number of attempts that it runs. It lowers its slots when the others would wait for long.
+    for (worker, row) in crowded {
+        if asked.contains_key(worker) {
+            continue;
+        }
+        looked_at += row.held as usize;
+        if looked_at > MAX_ATTEMPTS_CHECKED {
+            break;
+        }
+        let surplus = unstarted(state, *worker).into_iter().rev().take((row.held - row.slots) as usize);
+        for one in surplus {
+            if left > 0 && planner.finds_room(one.spec, one.group, one.expected_us) {
+                left -= 1;
+                asked.entry(*worker).or_default().push(one.attempt);
+            }
+        }
+    }
     asked
 }
 
@@ -108,8 +125,8 @@ impl State {
     }
 }
 
-/// The attempts that an overfull worker cannot have started for lack of room, in the order of their assignment.
-fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefetched<'a>> {
+/// The attempts of a worker whose start it has not reported, in the order of their assignment.
+fn unstarted(state: &State, worker: WorkerId) -> Vec<Prefetched<'_>> {
     let assigned = state.occupants.get(&worker).into_iter().flatten().filter_map(|task| {
         let live = state.live.get(task)?;
         let group = state.groups.get(&live.group)?;
@@ -127,10 +144,16 @@ fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefe
             rank: (group.rank(), *task),
         })
     });
-    let mut assigned: Vec<Prefetched<'a>> = assigned.collect();
+    let mut assigned: Vec<Prefetched<'_>> = assigned.collect();
     // The order within one plan is not recorded. But a plan places the tasks that fit before it prefetches any, so
     // the larger ones came later.
     assigned.sort_unstable_by_key(|one| (one.assigned_index, one.spec.resources, one.attempt));
+    assigned
+}
+
+/// Those of an overfull worker that it cannot have started for lack of room.
+fn prefetched<'a>(state: &'a State, worker: WorkerId, row: &Worker) -> Vec<Prefetched<'a>> {
+    let mut assigned = unstarted(state, worker);
     let (mut charged, mut first) = (row.charged, assigned.len());
     while let Some(last) = first.checked_sub(1).and_then(|last| assigned.get(last)) {
         if charged.fits(&row.capacity) {

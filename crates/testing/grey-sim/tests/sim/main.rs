@@ -8,3 +8,4 @@ mod regressions;
 mod sampling;
 mod seeds;
 mod sharing;
+mod spreading;
