@@ -201,7 +201,7 @@ impl WorkDirectory {
         self.remove_all_but(&kept).map_err(unusable)
     }
 
-    /// Creates the directory of an attempt and its subdirectories, or reuses one that a task of the same owner left empty.
+    /// Creates the directory of an attempt and its subdirectories, or reuses an emptied one of the same owner.
     pub(crate) fn create(&self, attempt: AttemptId, owner: Option<Arc<str>>) -> io::Result<AttemptDirectory> {
         let name = name_of(attempt);
         let descriptor = match owner.as_ref().and_then(|owner| self.spares.take(owner)) {
@@ -281,18 +281,13 @@ impl WorkDirectory {
         // Few attempts have one.
         let _ = rustix::fs::unlinkat(&self.descriptor, name_of(attempt) + INPUT_SUFFIX, AtFlags::empty());
         if let Ok(directory) = rustix::fs::openat(&self.descriptor, &name, OPEN_DIRECTORY, Mode::empty()) {
-            for file in [STDOUT, STDERR, READS, STREAM_ORDER] {
+            for file in [STDOUT, STDERR, READS, STREAM_ORDER, BASELINE, PROJECT_PATHS] {
                 let _ = rustix::fs::unlinkat(&directory, file, AtFlags::empty());
-            }
-            // Most homes stay empty. The task may have made a symlink of the directory above.
-            if let Some((above, home)) = HOME.split_once('/')
-                && let Ok(above) = rustix::fs::openat(&directory, above, OPEN_DIRECTORY, Mode::empty())
-            {
-                let _ = rustix::fs::unlinkat(&above, home, AtFlags::REMOVEDIR);
             }
             // If the check fails, the directory is removed.
             if let Some(owner) = owner
                 && take_back(&directory)
+                    .and_then(|()| self.clear(&directory))
                     .and_then(|()| is_as_made(&self.descriptor, &directory))
                     .unwrap_or(false)
             {
@@ -300,6 +295,17 @@ impl WorkDirectory {
             }
         }
         self.remove_whole(&name)
+    }
+
+    /// Removes the first [`NAMES`] entries of each directory that the task of an attempt could write to.
+    fn clear(&self, directory: &OwnedFd) -> io::Result<()> {
+        for below in [WORK, OUT, TEMPORARY] {
+            let inner = rustix::fs::openat(directory, below, OPEN_DIRECTORY, Mode::empty())?;
+            for name in names_in(&inner, |_| true)? {
+                self.remove_from(&inner, &name)?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes an attempt's directory without keeping it for reuse.
@@ -606,8 +612,7 @@ mod tests {
     fn a_directory_that_a_task_changed_is_not_used_again() {
         let root = tempfile::tempdir().unwrap();
         let work = WorkDirectory::open(root.path()).unwrap();
-        let changes: [fn(&Path); 7] = [
-            |path| std::fs::write(path.join(WORK).join("left"), "x").unwrap(),
+        let changes: [fn(&Path); 6] = [
             |path| std::fs::write(path.join("beside"), "x").unwrap(),
             |path| std::fs::remove_dir(path.join(TEMPORARY)).unwrap(),
             |path| std::fs::set_permissions(path.join(OUT), PermissionsExt::from_mode(0o755)).unwrap(),
@@ -620,10 +625,7 @@ mod tests {
                 for number in 0..2_000 {
                     let name = path.join(WORK).join(format!("{number:0200}"));
                     std::fs::write(&name, "").unwrap();
-                    std::fs::remove_file(&name).unwrap();
                 }
-                // A file system whose directories do not grow leaves this one as it was.
-                std::fs::write(path.join(WORK).join("left"), "").unwrap();
             },
         ];
         for (number, change) in changes.iter().enumerate() {
@@ -649,6 +651,28 @@ mod tests {
         assert_eq!(count(), crate::directory::spare::SPARES);
         work.sweep(&[]).unwrap();
         assert_eq!(count(), 0);
+    }
+
+    #[test]
+    fn directory_with_files_is_emptied_for_its_owner_and_no_link_is_followed() {
+        let root = tempfile::tempdir().unwrap();
+        let outside = tempfile::tempdir().unwrap();
+        std::fs::write(outside.path().join("kept"), "x").unwrap();
+        let work = WorkDirectory::open(root.path()).unwrap();
+        let first = work.create(attempt(1), Some("t".into())).unwrap();
+        for below in [WORK, OUT, TEMPORARY] {
+            std::fs::create_dir_all(first.path.join(below).join("a/b")).unwrap();
+            std::fs::write(first.path.join(below).join("a/b/left"), "x").unwrap();
+            std::os::unix::fs::symlink(outside.path(), first.path.join(below).join("link")).unwrap();
+        }
+        work.remove(attempt(1)).unwrap();
+        assert_eq!(root.path().read_dir().unwrap().count(), 1);
+        let second = work.create(attempt(2), Some("t".into())).unwrap();
+        assert_eq!(root.path().read_dir().unwrap().count(), 1);
+        for below in [WORK, OUT, TEMPORARY] {
+            assert_eq!(second.path.join(below).read_dir().unwrap().count(), 0, "{below}");
+        }
+        assert!(outside.path().join("kept").exists());
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Reuse of attempts' directories.
 //!
-//! Most tasks leave their directories empty, and a file system makes and removes directories far more slowly than it
-//! renames them: ext4 searches past every inode that was freed in the last minutes. Only tasks of the same owner share
-//! a directory, one after another.
+//! A file system makes and removes directories far more slowly than it renames them: ext4 searches past every inode that
+//! was freed in the last minutes. So a directory is emptied and kept. Only tasks of the same owner share one, one after
+//! another.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
