@@ -286,7 +286,14 @@ pub struct Records {
     /// Deleted content is left out from the moment at which its deletion is applied, before it is removed from the disk.
     retention: Arc<AppliedRetention>,
     tenant_index: Arc<parking_lot::Mutex<tenant_index::TenantIndex>>,
+    last_job: Arc<parking_lot::Mutex<Option<DecodedJob>>>,
 }
+
+/// The record of a job with its bytes. Each request for one task of an array reads the record of the whole array.
+type DecodedJob = (Vec<u8>, JobRecord);
+
+/// The sizes of the records that are worth a [`DecodedJob`], and small enough to stay in memory.
+const KEPT_JOB_BYTES: Range<usize> = 16 << 10..4 << 20;
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, StoreError> {
     postcard::from_bytes(bytes).map_err(|_| undecodable())
@@ -313,7 +320,7 @@ pub(crate) struct Unjudged(Range<u64>);
 
 impl Records {
     pub fn new(reader: HistoryReader, retention: Arc<AppliedRetention>) -> Records {
-        Records { reader, retention, tenant_index: Arc::default() }
+        Records { reader, retention, tenant_index: Arc::default(), last_job: Arc::default() }
     }
 
     fn decoded_report(&self, key: RecordKey, bytes: &[u8]) -> Result<ReportRecord, StoreError> {
@@ -638,8 +645,20 @@ impl Records {
 
     /// A job that has ended.
     pub fn job(&self, job: JobId) -> Result<Option<JobRecord>, StoreError> {
-        let bytes = self.reader.get(RecordKey { kind: JOB, key: job.0, subkey: 0 })?;
-        bytes.map(|bytes| decode_job(&bytes)).transpose()
+        let Some(bytes) = self.reader.get(RecordKey { kind: JOB, key: job.0, subkey: 0 })? else {
+            return Ok(None);
+        };
+        if !KEPT_JOB_BYTES.contains(&bytes.len()) {
+            return decode_job(&bytes).map(Some);
+        }
+        if let Some((known, record)) = &*self.last_job.lock()
+            && *known == bytes
+        {
+            return Ok(Some(record.clone()));
+        }
+        let record = decode_job(&bytes)?;
+        *self.last_job.lock() = Some((bytes, record.clone()));
+        Ok(Some(record))
     }
 
     /// How the stages of an ended job follow one another; `None` for a job without stages.
