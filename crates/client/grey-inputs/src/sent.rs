@@ -63,13 +63,13 @@ impl SentFiles {
         };
         // The places of the inputs that come from elsewhere, and whether each is a directory.
         let mut foreign = BTreeMap::new();
+        let mut of_project = Vec::new();
+        let mut of_inputs = Vec::new();
         for SentEntry { local, place, is_of_project, content, .. } in &self.entries {
             let below = local.as_deref().and_then(|local| path_from(results, local));
             if below == Some(place) {
-                // An input replaces the entry of the project, whichever of them is read first.
-                if !is_of_project || !originals.sent.contains_key(place) {
-                    originals.sent.insert(place.clone(), content.clone());
-                }
+                let list = if *is_of_project { &mut of_project } else { &mut of_inputs };
+                list.push((place.clone(), content.clone()));
                 continue;
             }
             if !is_of_project {
@@ -77,6 +77,10 @@ impl SentFiles {
             }
             originals.sent_elsewhere.extend(below.map(|below| (below.to_owned(), content.clone())));
         }
+        // Paths compare slowly, and a map that is built from a sorted list compares each only once.
+        originals.sent = BTreeMap::from_iter(of_project);
+        // An input replaces the entry of the project, whichever of them is read first.
+        originals.sent.extend(of_inputs);
         // Directories merge, and anything else replaces the entry of a project with all below it.
         let is_replaced = |path: &PathBuf, content: &mut PathContent| {
             path.ancestors().any(|above| {
