@@ -86,6 +86,8 @@ pub struct MembershipView {
     pub members: BTreeMap<grey_core::Person, Vec<TenantId>>,
     nodes: BTreeMap<Digest, NodeRow>,
     by_tls_key: BTreeMap<Digest, Digest>,
+    /// The nodes that are servers. Every worker asks for them every few seconds.
+    server_nodes: Vec<Digest>,
     join_tokens: BTreeMap<Digest, JoinTokenRow>,
     /// Nodes whose evidence was last appraised under an earlier trust policy.
     outdated_appraisals: BTreeSet<Digest>,
@@ -151,7 +153,9 @@ impl MembershipView {
     pub fn of_nodes(rows: impl IntoIterator<Item = NodeRow>) -> MembershipView {
         let nodes: BTreeMap<Digest, NodeRow> = rows.into_iter().map(|row| (row.node, row)).collect();
         let by_tls_key = nodes.values().map(|row| (row.tls_key, row.node)).collect();
-        MembershipView { nodes, by_tls_key, ..MembershipView::default() }
+        let servers = nodes.values().filter(|row| row.role == NodeRole::Server);
+        let server_nodes = servers.map(|row| row.node).collect();
+        MembershipView { nodes, by_tls_key, server_nodes, ..MembershipView::default() }
     }
 
     /// The tenant that a client means by a name or an alias, in any letter case.
@@ -235,7 +239,8 @@ impl MembershipView {
 
     /// The servers that are not blocked.
     pub fn servers(&self) -> impl Iterator<Item = ServerPlace> {
-        self.trusted_nodes().filter(|row| row.role == NodeRole::Server).filter_map(|row| {
+        let rows = self.server_nodes.iter().filter_map(|node| self.nodes.get(node));
+        rows.filter(|row| row.standing != NodeStanding::Blocked).filter_map(|row| {
             let (address, tls_key) = (row.address.clone(), row.tls_key);
             Some(ServerPlace { number: row.server?, address, tls_key })
         })

@@ -1,7 +1,7 @@
 //! Bounded outboxes for other servers and for workers, with a window that grows after each connection, and a breaker
 //! for each server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use grey_core::{ToWorker, WorkerMessage, limits};
 use grey_health::{
@@ -134,6 +134,8 @@ pub(crate) struct Links {
     options: LinkOptions,
     chance: Chance,
     links: BTreeMap<Peer, Link>,
+    /// The peers that may have messages. Each turn looks at them, and most of a large cluster's have none.
+    recent: BTreeSet<Peer>,
 }
 
 /// The size of a message to a worker in the outbox, in bytes; about its encoded size.
@@ -197,7 +199,7 @@ impl Links {
         options.breaker.validate()?;
         options.backoff.validate()?;
         let chance = Chance::seeded(options.seed);
-        Ok(Links { options, chance, links: BTreeMap::new() })
+        Ok(Links { options, chance, links: BTreeMap::new(), recent: BTreeSet::new() })
     }
 
     fn link(&mut self, peer: Peer) -> Result<&mut Link, HealthError> {
@@ -282,6 +284,7 @@ impl Links {
         if !link.outbox.is_connected() {
             return false;
         }
+        self.recent.insert(Peer::Server(server));
         let (size, deadline_ms) = (bytes.len() as u64, now_ms.saturating_add(SERVER_DEADLINE_MS));
         let (outbox, message) = (&mut link.outbox, Waiting::Server(bytes));
         match class {
@@ -307,6 +310,7 @@ impl Links {
         if !link.outbox.is_connected() {
             return false;
         }
+        self.recent.insert(Peer::Worker(node));
         let (class, size) = (class(&message), size_bytes(&message));
         let message = Waiting::Worker { incarnation, session, message };
         let deadline_ms = now_ms.saturating_add(WORKER_DEADLINE_MS);
@@ -348,7 +352,9 @@ impl Links {
     /// Drops messages that were not written by their deadline. Returns their peers.
     pub(crate) fn tick(&mut self, now_ms: u64) -> Vec<Peer> {
         let mut late = Vec::new();
-        for (peer, link) in &mut self.links {
+        self.recent = BTreeSet::from_iter(self.busy());
+        for peer in &self.recent {
+            let Some(link) = self.links.get_mut(peer) else { continue };
             if link.outbox.next_deadline_ms().is_none_or(|deadline_ms| deadline_ms > now_ms) {
                 continue;
             }
@@ -364,8 +370,9 @@ impl Links {
 
     /// Peers with messages that are queued or being written.
     pub(crate) fn busy(&self) -> Vec<Peer> {
-        let busy = self.links.iter().filter(|(_, link)| link.outbox.next_deadline_ms().is_some());
-        busy.map(|(peer, _)| *peer).collect()
+        let is_busy =
+            |peer: &Peer| self.links.get(peer).is_some_and(|link| link.outbox.next_deadline_ms().is_some());
+        self.recent.iter().copied().filter(is_busy).collect()
     }
 
     pub(crate) fn breaker_state(&mut self, peer: Peer, now_ms: u64) -> Option<BreakerState> {

@@ -17,6 +17,9 @@ use crate::disconnections::Waits;
 /// The interval in milliseconds at which a leader confirms its leadership with a quorum. It grants no lease without
 /// that.
 const CONFIRM_INTERVAL_MS: u64 = 250;
+/// The shortest time between 2 looks at all workers, in milliseconds. A look in every turn would cost the square of their
+/// number, because each heartbeat is a turn.
+const LOOK_INTERVAL_MS: u64 = 25;
 
 /// Options of the failure detection.
 #[derive(Debug, Clone)]
@@ -80,6 +83,8 @@ pub(crate) struct WorkerMonitor {
     /// Workers with a proposed command that is not applied yet.
     proposed: BTreeSet<WorkerId>,
     asked_ms: u64,
+    /// The earliest time of the next look at all workers.
+    next_look_ms: u64,
     breaker: BreakerOptions,
     /// Breakers of workers that have failed an attempt.
     breakers: BTreeMap<WorkerId, CircuitBreaker>,
@@ -114,6 +119,7 @@ impl WorkerMonitor {
             gone: BTreeSet::new(),
             proposed: BTreeSet::new(),
             asked_ms: now_ms,
+            next_look_ms: now_ms,
             breaker: options.breaker.clone(),
             breakers: BTreeMap::new(),
             opened: BTreeMap::new(),
@@ -239,6 +245,10 @@ impl WorkerMonitor {
         state: &State,
         now_ms: u64,
     ) -> Result<Vec<(WorkerId, Command)>, HealthError> {
+        if now_ms < self.next_look_ms {
+            return Ok(Vec::new());
+        }
+        self.next_look_ms = now_ms.saturating_add(LOOK_INTERVAL_MS);
         self.gone.extend(self.leases.tick(now_ms));
         // An ended lease says nothing about a later session, which may be applied before its result is handled.
         let present = state.workers().iter().filter(|(_, row)| row.presence != Presence::Lost);

@@ -147,7 +147,7 @@ impl Transaction<'_> {
         if !fell || self.old_rules().lacks_appraisals() {
             return Ok(());
         }
-        let live = self.rows.base.live.iter().filter(|(_, live)| live.phase.worker() == Some(worker));
+        let live = self.rows.base.tasks_on(worker).into_iter();
         let held: Vec<(AttemptId, TaskId)> =
             live.map(|(task, live)| (AttemptId { task: *task, epoch: live.epoch }, live.group)).collect();
         for (attempt, group) in held {

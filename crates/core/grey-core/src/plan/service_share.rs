@@ -576,12 +576,12 @@ impl<'a> Planner<'a> {
         if let Some(choice) = self.place_among(spec, rare.as_deref()) {
             return Some(choice);
         }
-        let is_free = |seat: &&FreeCapacity| !self.room.reserved.contains_key(&seat.worker);
         let prefetch = |planner: &Planner<'_>, seat: &FreeCapacity| {
             Some(Choice::Place(*seat, planner.prefetch(seat, task)?))
         };
         // Try the least loaded worker before building a list, because it usually takes the task.
         let first = if rare.is_none() { self.least_loaded_of_all(spec) } else { None };
+        let is_free = |seat: &&FreeCapacity| !self.room.reserved.contains_key(&seat.worker);
         if let Some(choice) = first.iter().find(is_free).and_then(|seat| prefetch(self, seat)) {
             return Some(choice);
         }
@@ -659,13 +659,22 @@ impl<'a> Planner<'a> {
     }
 
     /// The first worker that [`Planner::least_loaded`] returns if no kind of worker is rare.
-    fn least_loaded_of_all(&self, spec: &TaskSpec) -> Option<FreeCapacity> {
+    fn least_loaded_of_all(&mut self, spec: &TaskSpec) -> Option<FreeCapacity> {
+        let mut skipped = 0;
+        let is_unchanged = |(_, worker): &&ByLoad| {
+            let has_moved = self.room.moved.contains_key(worker);
+            skipped += usize::from(has_moved);
+            !has_moved
+        };
         let suitable = |(_, worker): &ByLoad| self.room.suitable_to_wait(spec, *worker);
         let mut moved = self.room.seats.by_load.iter().take(MAX_FULL_WORKERS_CHECKED);
-        let others = self.room.of_state().by_load.iter();
-        let others = others.filter(|(_, worker)| !self.room.moved.contains_key(worker));
+        let others = self.room.of_state().by_load.iter().filter(is_unchanged);
         let first = others.take(MAX_FULL_WORKERS_CHECKED).find_map(suitable);
-        moved.find_map(suitable).into_iter().chain(first).min_by_key(|seat| (seat.load(), seat.worker))
+        let found =
+            moved.find_map(suitable).into_iter().chain(first).min_by_key(|seat| (seat.load(), seat.worker));
+        // A plan that prefetches on every worker then gets its own index.
+        self.room.skipped += skipped;
+        found
     }
 
     /// Workers that could run a task but have no room for it yet, the least loaded first.

@@ -154,9 +154,8 @@ impl Transaction<'_> {
         let held: Vec<AttemptId> = self
             .rows
             .base
-            .live
-            .iter()
-            .filter(|(_, live)| live.phase.worker() == Some(worker))
+            .tasks_on(worker)
+            .into_iter()
             .map(|(task, live)| AttemptId { task: *task, epoch: live.epoch })
             .collect();
         let was_drained = !self.old_rules().penalises_drained_workers()

@@ -125,14 +125,8 @@ impl Transaction<'_> {
         let former = before.map_or(body.incarnation, |row| row.incarnation);
         let same_life = former == body.incarnation;
         let is_successor = body.abilities.has(Ability::Successor);
-        let held: Vec<(TaskId, LiveTask)> = self
-            .rows
-            .base
-            .live
-            .iter()
-            .filter(|(_, live)| live.phase.worker() == Some(worker))
-            .map(|(task, live)| (*task, live.clone()))
-            .collect();
+        let held: Vec<(TaskId, LiveTask)> =
+            self.rows.base.tasks_on(worker).into_iter().map(|(task, live)| (*task, live.clone())).collect();
         // The former incarnation may still run, if the new one has started from a copy of its disk. The worker of a
         // local cluster is no node and has no lease.
         let may_run = !same_life && self.rows.base.node(&body.node).is_some();

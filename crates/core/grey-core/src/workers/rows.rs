@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::cards::SharedCards;
 use super::quarantine::{Quarantine, QuarantineOptions, WorkerHealth};
-use crate::jobs::Sums;
+use crate::jobs::{LiveTask, Sums};
 use crate::model::{
-    Abilities, Ability, Architecture, Constraints, Devices, GPU, Resources, SandboxLevel, TaskSpec, Tier,
-    WorkerChoice, WorkerId, multiplied, tail,
+    Abilities, Ability, Architecture, Constraints, Devices, GPU, Resources, SandboxLevel, TaskId, TaskSpec,
+    Tier, WorkerChoice, WorkerId, multiplied, tail,
 };
 use crate::state::{State, Stop, Transaction};
 use crate::table::Table;
@@ -199,6 +199,18 @@ impl Worker {
 }
 
 impl State {
+    /// The tasks whose attempts a worker holds, in their order. After a change of leader, every worker asks for them.
+    pub(crate) fn tasks_on(&self, worker: WorkerId) -> Vec<(&TaskId, &LiveTask)> {
+        let held = self.workers.get(&worker).map_or(0, |row| row.held as usize);
+        let occupants = self.occupants.get(&worker).into_iter().flatten();
+        let indexed = Vec::from_iter(occupants.filter_map(|task| Some((task, self.live.get(task)?))));
+        if indexed.len() == held {
+            return indexed;
+        }
+        // The index lacks the attempts that reserve nothing.
+        self.live.iter().filter(|(_, live)| live.phase.worker() == Some(worker)).collect()
+    }
+
     pub fn workers(&self) -> &Table<WorkerId, Worker> {
         &self.workers
     }
