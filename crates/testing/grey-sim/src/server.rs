@@ -697,6 +697,8 @@ impl Server {
                     side.append(records.iter().map(|(key, value)| (*key, value.as_slice())))?;
                     if let Some(raft_snapshot) = &batch.raft_snapshot {
                         side.install(raft_snapshot)?;
+                        // The file of an interrupted transfer is closed now. On a real server, only that transfer fails.
+                        self.source = Source::default();
                     }
                     self.tell_log(LogRequest::Persist(*batch));
                     return Ok(());

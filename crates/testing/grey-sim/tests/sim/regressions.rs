@@ -81,3 +81,9 @@ fn worker_without_a_lasting_session_may_start_what_it_has_prefetched() {
 fn short_tasks_give_way_to_a_task_behind_many_larger_ones() {
     holds(&Options::new(9_200_006));
 }
+
+/// A former leader installed a snapshot, and was then asked to resume one of its own. The simulator ended it for that.
+#[test]
+fn server_outlives_a_request_for_a_snapshot_that_it_has_replaced() {
+    holds(&Options::new(7_200_027));
+}
