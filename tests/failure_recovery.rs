@@ -672,7 +672,11 @@ fn test_recovery_after_partition() {
     }
     let ledger = cluster.scenario.ledger();
     for attempt in &lost {
-        assert_eq!(ledger.accepted[&attempt.task].last(), Some(&(Epoch(2), Outcome::Exited(0))));
+        // An attempt that waited on a full worker may have moved to another one, which takes an epoch.
+        let later =
+            Vec::from_iter(ledger.runs.keys().filter(|run| run.task == attempt.task && *run > attempt));
+        assert_eq!(later.len(), 1, "{attempt:?}");
+        assert_eq!(ledger.accepted[&attempt.task].last(), Some(&(later[0].epoch, Outcome::Exited(0))));
     }
 }
 
