@@ -162,7 +162,9 @@ fn task_that_prints_random_bytes_accuses_nobody() {
     assert!(cluster.reads("grey cluster sampling on --json")["warning"].is_null());
     cluster
         .writes_job("[[task]]\ncommand = ['head', '-c16', '/dev/urandom']\ncount = 5\nreproducible = true");
-    cluster.submits("");
+    cluster.runs("grey submit job.toml");
+    // Its status is 1 if a result is contradicted before it returns.
+    cluster.tries("grey job wait j1");
     // A third result that differs from both ends its vote, and no further one begins in the array.
     let mut runs = [0; 5];
     wait_until("the votes are over", || {
