@@ -195,7 +195,7 @@ fn a_full_disk_refuses_new_work_and_loses_nothing() {
              tries=$((tries + 1)); [ $tries -lt 200 ] || exit 11
          done
          '{binary}' -q run -- true 2>&1 | grep -q disk_full || exit 12
-         : > '{go}'; wait $held || exit 23
+         : > '{go}'; wait $held || {{ cat '{held}'; exit 23; }}
          grep -q '^held$' '{held}' || exit 24
          '{binary}' -q task logs t1 | grep -q before || exit 13
          '{binary}' -q verify '{disk}/p.json' > /dev/null || exit 14

@@ -561,7 +561,7 @@ mod tests {
         let outside = tempfile::tempdir().unwrap();
         std::fs::write(outside.path().join("kept"), "x").unwrap();
         let work = WorkDirectory::open(root.path()).unwrap();
-        let attempt = work.create(ATTEMPT, Some("t".into())).unwrap();
+        let attempt = work.create(ATTEMPT, None).unwrap();
         let inside = attempt.path.join(WORK);
         std::os::unix::fs::symlink(outside.path(), inside.join("link")).unwrap();
         let mut deep = rustix::fs::open(&inside, OPEN_DIRECTORY, Mode::empty()).unwrap();
