@@ -188,6 +188,13 @@ def logs() -> None:
     print(f"end of a log of 1 GB, the first time: {time.perf_counter() - begun:.3f} s")
     row("end of a log of 1 GB / of 1 MB", large, small)
 
+    with over_tcp() as (near, _):
+        login = 'curl -sf -c cookies -H "Origin: $GREY_ADDR" -d "token=$GREY_TOKEN" $GREY_ADDR/ui/login'
+        shell(f"{near}; {login}")
+        small, large = (f"{near}; curl -sf -b cookies $GREY_ADDR/ui/tasks/{task} | grep -c {task}" for task in tasks)
+        row("web page of a task with a log of 1 GB / of 1 MB", large, small)
+    shell("grey run -q true")
+
     writer = "for n in $(seq 41); do date +%s.%N; sleep 0.$((100 + RANDOM % 200)); done"
     with subprocess.Popen(["grey", "run", "-q", "bash", "-c", writer], stdout=subprocess.PIPE) as running:
         delays = [time.time() - float(line) for line in running.stdout or []]
@@ -213,6 +220,43 @@ def chains() -> None:
         submit = f"grey submit job.toml --wait --results results{stages}"
         row(f"chain of {stages} stages / make", submit, "make", "head -c 99 /dev/urandom >f0")
         row("the same, all cached / make", submit, "make")
+
+
+def studies() -> None:
+    Path("project").mkdir()
+    os.chdir("project")
+    shell("git init -q; echo printed >.gitignore; grey init -q; git add .")
+    shell("git -c user.name=bench -c user.email=bench@example.org commit -qm Begin")
+    for count in [200, 10_000]:
+        writer = 'echo "{\\"loss\\": 0.$RANDOM, \\"rate\\": $0}" >metrics.json'
+        shell(f"grey run -q --results ../runs{count} --each rate=1..{count} bash -c '{writer}' {{rate}}")
+        job = shell("grey job list -q -o name --limit 1")
+        table = f"grey job result {job} --csv"
+        row(f"job compare of {count} runs / job result --csv", f"grey job compare {job} --sort loss", table)
+        hashing = f"find ../runs{count} -type f | xargs sha256sum"
+        row(f"job publish of {count} runs / sha256sum", f"grey job publish {job} --out ../study{count}.$ROUND", hashing)
+        shell("grey cluster root >../root.json")
+        row(f"verify of {count} runs / sha256sum", f"grey verify ../study{count}.0 --root ../root.json", hashing)
+    os.chdir("..")
+    for files in [200, 20_000]:
+        for number in range(ROUNDS):
+            write_files(f"set{files}.{number}", files, 8_000)
+        name = f"set{files}.$ROUND"
+        row(f"data add of {files} files / rsync", f"grey data add {name} {name}", f"rsync -a {name} copies", "sync")
+        row(f"data get of {files} files / cp -r", f"grey data get {name} got.{name}", f"cp -r {name} cp.{name}", "sync")
+
+
+def pytorch() -> None:
+    """It needs uv, PyPI and 30 GB of disk, so it runs only if it is named."""
+    shell("git init -q; uv init -q --bare; uv add -q --no-sync torch; grey init -q")
+    program = "python -c 'import torch'"
+    for start in ["first", "second"]:
+        seconds = []
+        for tool in ["grey", "uv"]:
+            begun = time.perf_counter()
+            shell(f"{tool} run -q {program}")
+            seconds.append(time.perf_counter() - begun)
+        print_ratio(f"{start} start of PyTorch / uv run", *seconds)
 
 
 def tenants() -> None:
@@ -261,7 +305,8 @@ def backups() -> None:
         row(f"restore of {count} files / tar", restore, tar, "sync")
 
 
-GROUPS = {group.__name__: group for group in [distance, projects, processes, logs, chains, tenants, backups]}
+USUAL = [distance, projects, processes, logs, chains, studies, tenants, backups]
+GROUPS = {group.__name__: group for group in [*USUAL, pytorch]}
 
 
 def main() -> None:
@@ -271,7 +316,7 @@ def main() -> None:
     path = os.environ["PATH"]
     for name in [name for name in os.environ if name.startswith(("GREY_", "XDG_"))]:
         del os.environ[name]
-    for name in sys.argv[2:] or GROUPS:
+    for name in sys.argv[2:] or [group.__name__ for group in USUAL]:
         with tempfile.TemporaryDirectory() as top:
             for directory in ["bin", "home", "work"]:
                 Path(top, directory).mkdir()
