@@ -42,7 +42,7 @@ def row(name: str, ours: str, base: str, before: str = "true") -> None:
         shell(f"ROUND={number}; {before}")
         for script in [base, ours]:
             begun = time.perf_counter()
-            shell(f"ROUND={number}; ({script}) >printed")
+            shell(f"ROUND={number}; ({script}) >~/printed")
             times[script].append(time.perf_counter() - begun)
     print_ratio(name, statistics.median(times[ours]), statistics.median(times[base]))
 
@@ -225,7 +225,7 @@ def chains() -> None:
 def studies() -> None:
     Path("project").mkdir()
     os.chdir("project")
-    shell("git init -q; echo printed >.gitignore; grey init -q; git add .")
+    shell("git init -q; grey init -q; git add .")
     shell("git -c user.name=bench -c user.email=bench@example.org commit -qm Begin")
     for count in [200, 10_000]:
         writer = 'echo "{\\"loss\\": 0.$RANDOM, \\"rate\\": $0}" >metrics.json'
