@@ -524,15 +524,17 @@ impl World {
 
     /// Checks whether the remaining servers agree and all accepted work has ended.
     pub fn look(&mut self) {
+        // Clients go on submitting during an extension, and a broken cluster leaves all that work to the recovery.
+        let allowed_us = recovery_us(self.workers) + u64::from(self.extensions) * EXTENSION_US;
         match self.missing() {
             None => {
                 self.finished = true;
                 self.tell_the_end();
             }
-            Some(what) if self.now_us >= self.healed_us + recovery_us(self.workers) => {
+            Some(what) if self.now_us >= self.healed_us + allowed_us => {
                 self.break_promise(
                     "recovers",
-                    format!("{} s after the storm: {what}", recovery_us(self.workers) / 1_000_000),
+                    format!("{} s after the storm: {what}", allowed_us / 1_000_000),
                 );
             }
             Some(_) => self.queue.push(self.now_us + RECOVERY_CHECK_US, Event::Look),

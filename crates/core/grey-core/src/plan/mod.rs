@@ -41,7 +41,7 @@ pub use preemption::preempt;
 pub use replay::{Replay, ReplayedJob, TraceJob, replay};
 /// Version of the newest rule. A plan names the version of its rule.
 pub use service_share::VERSION as PLAN_VERSION;
-pub use service_share::reserved_service;
+pub use service_share::{reserved_service, reserved_workers};
 pub use steal::steal;
 pub use what_if::{Outlook, TenantOutlook, simulate};
 

@@ -176,6 +176,13 @@ pub fn reserved_service(state: &State) -> BTreeMap<TenantId, u128> {
     sums
 }
 
+/// The workers that a plan reserves. Only tasks that end in time, or leave enough room, can go there.
+pub fn reserved_workers(state: &State) -> Vec<WorkerId> {
+    let mut planner = Planner::new(state);
+    planner.fill(limits::PLAN_TASKS);
+    planner.reserved_for.into_keys().collect()
+}
+
 /// Returns the first run of a queue without removing it.
 fn next_run<'a>(state: &'a State, queue: &mut Queue<'a>) -> Result<(&'a ReadyKey, Run<'a>), NoOffer> {
     let (key, needs) = queue.waiting.peek_with_needs().ok_or(NoOffer::Ended)?;

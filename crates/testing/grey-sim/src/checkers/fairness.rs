@@ -55,6 +55,15 @@ fn waiting(state: &State) -> Waiting {
     all
 }
 
+/// The time that a task of a group takes as far as the state knows: the mean of its job, or its timeout if that is less.
+fn duration_us(state: &State, group: TaskId) -> u64 {
+    let timeout_us = state.spec(group).map_or(0, |spec| spec.timeout_ms.saturating_mul(1_000));
+    match state.groups().get(&group).map(|row| state.job_service(row.job)) {
+        Some(service) if service.ended > 0 => service.mean_us.min(timeout_us),
+        _ => timeout_us,
+    }
+}
+
 impl Fairness {
     /// The service that the latest entry has added.
     fn charged(&self, state: &State, tenant: TenantId) -> u128 {
@@ -63,6 +72,7 @@ impl Fairness {
 
     fn judge(&mut self, state: &State, placed: &[Placed], now: &Waiting) -> Result<(), String> {
         let reserved = LazyCell::new(|| grey_core::reserved_service(state));
+        let reserved_workers = LazyCell::new(|| grey_core::reserved_workers(state));
         let mut groups: BTreeMap<TaskId, TaskId> = BTreeMap::new();
         for one in placed {
             groups.entry(one.group).or_insert(one.attempt.task);
@@ -100,7 +110,14 @@ impl Fairness {
                     }
                 }
             }
-            self.overtake(tenant, (group, first), &needs, now, &mut overtaken);
+            // On a reserved worker, time is a need too: a longer task would delay the one that has the reservation.
+            let is_backfill = |skipped: TaskId| {
+                let mut of_group = placed.iter().filter(|one| one.group == group);
+                duration_us(state, skipped) > duration_us(state, group)
+                    && of_group.all(|one| reserved_workers.contains(&one.worker))
+            };
+            let skipped = self.skipped(tenant, (group, first), &needs, now);
+            overtaken.extend(skipped.into_iter().filter(|key| !is_backfill(key.group)).map(|key| key.task));
         }
         for task in overtaken {
             let plans = self.overtaken.entry(task).or_default();
@@ -124,24 +141,25 @@ impl Fairness {
         Ok(())
     }
 
-    /// Adds groups of the same tenant that rank higher, need no more, and wait before and after the plan.
-    fn overtake(
+    /// The groups of the same tenant that rank higher, need no more, and wait before and after the plan.
+    fn skipped(
         &self,
         tenant: TenantId,
         (group, first): (TaskId, TaskId),
         needs: &Resources,
         now: &Waiting,
-        overtaken: &mut BTreeSet<TaskId>,
-    ) {
-        let Some(line) = self.waiting.get(&tenant) else { return };
+    ) -> Vec<ReadyKey> {
+        let mut skipped = Vec::new();
+        let Some(line) = self.waiting.get(&tenant) else { return skipped };
         let placed = line.values().find(|(key, _)| key.group == group || key.task == first);
-        let Some((placed, _)) = placed else { return };
+        let Some((placed, _)) = placed else { return skipped };
         for (task, (key, resources)) in line {
             let still = now.get(&tenant).is_some_and(|line| line.contains_key(task));
             if key.rank < placed.rank && still && resources.fits(needs) {
-                overtaken.insert(*task);
+                skipped.push(*key);
             }
         }
+        skipped
     }
 }
 
