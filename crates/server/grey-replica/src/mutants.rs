@@ -5,6 +5,14 @@ use raft::eraftpb::{Entry, EntryType, Message};
 
 use crate::replica::Replica;
 
+/// Entries can only be swapped within a ready, so that mistake gets readies with several.
+pub(crate) fn with_several_entries(config: raft::Config, mutant: Option<Mutant>) -> raft::Config {
+    if mutant != Some(Mutant::ApplyOutOfOrder) {
+        return config;
+    }
+    raft::Config { max_committed_size_per_ready: 256, ..config }
+}
+
 impl Replica {
     /// Servers with odd numbers apply neighbouring entries in the wrong order.
     pub(crate) fn disordered(&self, mut committed: Vec<Entry>) -> Vec<Entry> {

@@ -235,6 +235,8 @@ impl Replica {
             max_committed_size_per_ready: 1,
             ..Config::default()
         };
+        #[cfg(feature = "mutants")]
+        let config = crate::mutants::with_several_entries(config, options.mutant);
         let engine = RawNode::new(&config, window, &slog::Logger::root(slog::Discard, slog::o!()))?;
         let mut replica = Replica {
             engine,
