@@ -315,7 +315,7 @@ pub(crate) fn create_network_device(packets: &OwnedFd, name: &str) -> io::Result
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     // The last byte stays zero.
     let room = request.ifr_name.split_last_mut().map_or(&mut [][..], |(_, room)| room);
-    room.iter_mut().zip(name.bytes()).for_each(|(place, byte)| *place = byte.cast_signed());
+    room.iter_mut().zip(name.bytes()).for_each(|(place, byte)| *place = byte as libc::c_char);
     request.ifr_ifru.ifru_flags = libc::c_short::try_from(libc::IFF_TUN | libc::IFF_NO_PI).unwrap_or(0);
     // SAFETY: the structure lives through the call, and the kernel writes no more than its size.
     let result = unsafe { libc::ioctl(packets.as_raw_fd(), libc::TUNSETIFF, &raw mut request) };
