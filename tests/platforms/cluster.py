@@ -57,11 +57,15 @@ class User:
             time.sleep(0.5)
 
 
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return int(listener.getsockname()[1])
+
+
 @contextlib.contextmanager
 def cluster(operator: User, server: Sequence[object], worker: Sequence[object]) -> Iterator[tuple[str, Path]]:
     """Yields the address of the server, and its directory."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        address = f"127.0.0.1:{listener.getsockname()[1]}"
+    address = f"127.0.0.1:{free_port()}"
     directory = operator.home / "server"
     node = ["--data-dir", directory, "--name", "server", "--listen", address, "--advertise", address]
     with contextlib.ExitStack() as running:

@@ -9,7 +9,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from cluster import ROOT, User, blocks, cluster, native, tutorial
+from cluster import ROOT, User, blocks, cluster, free_port, native, tutorial
 from wine import windows_path, windows_user
 
 # A project, and its clones as Git makes them on Linux and on Windows.
@@ -105,11 +105,29 @@ def edit_that_keeps_size_and_time_is_noticed(user: User, _linux: User) -> None:
 
 def study_of_windows_verifies_on_both_systems(user: User, linux: User) -> None:
     here = fresh_clone(user, "study")
-    sweep = "grey run --cache --name sweep --each n=1,2 sh -c './run.sh; echo {n} > result'"
+    sweep = "grey run --cache --name sweep --each n=1,2 sh -c './run.sh; echo {n} > result; chmod +x result'"
     user.says(here + f"{sweep}; grey job publish sweep --out ../study; grey cluster root > ../root.json")
     verify = "grey verify ../study --root ../root.json"
     user.says(here + verify, "The study is verified")
-    linux.says(f"cd {user.home}/study/linux; {verify}", "The study is verified")
+    linux.says(
+        f"cd {user.home}/study/linux; find ../study -name result -exec chmod +x {{}} +; {verify}",
+        "The study is verified",
+    )
+
+
+def forwarded_port_answers_only_its_user(user: User, _linux: User) -> None:
+    port = free_port()
+    here = fresh_clone(user, "port")
+    task = user.says(here + f"grey run --quiet --detach python3 -m http.server --bind 127.0.0.1 {port}").strip()
+    get = "-c 'import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1]).status)'"
+    user.awaits(f"python3 {get} http://127.0.0.1:{port}")
+    local = free_port()
+    user.says(f"grey task port {task} {local}:{port} >port.log 2>&1 &")
+    user.awaits(f"python {get} http://127.0.0.1:{local}")
+    # A program of Linux belongs to no user of Windows.
+    user.says(f"python3 {get} http://127.0.0.1:{local}", status=1)
+    user.awaits("grep 'only your own user' port.log")
+    user.says(f"grey task cancel {task}")
 
 
 def project_gets_its_packages(user: User, _linux: User) -> None:
@@ -149,6 +167,7 @@ CASES = [
     results_that_differ_in_case_are_all_kept,
     edit_that_keeps_size_and_time_is_noticed,
     study_of_windows_verifies_on_both_systems,
+    forwarded_port_answers_only_its_user,
     project_gets_its_packages,
     python_example_works,
 ]

@@ -13,6 +13,8 @@ const START_PROCESSES: [&str; 28] = [
     "crates/hosting/grey-autoscale/src/command.rs",
     // The credential helper of the user's Docker.
     "crates/client/grey-client/src/files/registry/credentials.rs",
+    // `lsof`, with numbers.
+    "crates/client/grey-client/src/system/connections/lsof.rs",
     // The user's browser, and `getent` with a number.
     "crates/client/grey-client/src/system/unix.rs",
     "crates/client/grey-client/src/system/windows.rs",

@@ -78,7 +78,7 @@ pub async fn serve(
     }
 }
 
-/// Refuses another Unix user of this machine. A user who listens at another address than loopback has invited others.
+/// Refuses another user of this machine. A user who listens at another address than loopback has invited others.
 async fn must_be_own(peer: SocketAddr, address: SocketAddr) -> Result<(), Error> {
     if !address.ip().to_canonical().is_loopback() {
         return Ok(());
@@ -89,7 +89,7 @@ async fn must_be_own(peer: SocketAddr, address: SocketAddr) -> Result<(), Error>
         return Ok(());
     }
     Err(Error::failed(format!(
-        "{address} answers only your own Unix user; `grey task port --address 0.0.0.0` opens a port to everybody"
+        "{address} answers only your own user; `grey task port --address 0.0.0.0` opens a port to everybody"
     )))
 }
 

@@ -1,5 +1,6 @@
 //! The parts of the command line that differ between operating systems.
 
+mod connections;
 #[cfg(windows)]
 mod console;
 #[cfg(unix)]
@@ -11,6 +12,7 @@ mod windows;
 
 use std::path::PathBuf;
 
+pub use connections::is_own_connection;
 #[cfg(windows)]
 pub use console::InputMode;
 use futures_util::FutureExt;

@@ -159,11 +159,6 @@ pub fn open_in_browser(address: &str) -> bool {
     command.args(["url.dll,FileProtocolHandler", address]).spawn().is_ok()
 }
 
-/// Windows does not show the command lines of other users' processes.
-pub fn is_own_connection(_peer: std::net::SocketAddr, _own: std::net::SocketAddr) -> bool {
-    true
-}
-
 /// Windows has no background jobs.
 pub fn is_in_foreground() -> bool {
     true

@@ -41,7 +41,7 @@ pub struct PortArguments {
     /// Ports of the task
     #[arg(required = true, value_parser = mapping, value_name = "[LOCAL:]PORT")]
     ports: Vec<Mapping>,
-    /// Local address to listen on. On Linux, loopback answers only your user; otherwise the port answers everybody
+    /// Local address to listen on. Loopback answers only your user, and any other address everybody
     #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into(), value_name = "IP")]
     address: IpAddr,
 }
