@@ -11,6 +11,10 @@ const SETTINGS: &str = "LANG LANGUAGE LC_* TZ SOURCE_DATE_EPOCH POSIXLY_CORRECT 
     OMP_* MKL_* OPENBLAS_* BLIS_* NUMEXPR_* NUMBA_* NPY_* POLARS_* CUBLAS_* CUDNN_* CUDA_LAUNCH_BLOCKING NCCL_* \
     TORCH_* PYTORCH_* TF_* XLA_* JAX_* KERAS_* TOKENIZERS_* TRANSFORMERS_* HYDRA_* WANDB_* MLFLOW_*";
 
+/// Terraform shares its prefix with TensorFlow, and its variables often have passwords.
+const OF_TERRAFORM: &str = "TF_VAR_* TF_TOKEN_* TF_CLI_* TF_CLOUD_* TF_HTTP_* TF_LOG* TF_PLUGIN_* TF_REGISTRY_* \
+    TF_DATA_DIR TF_ENCRYPTION TF_INPUT TF_IN_AUTOMATION TF_WORKSPACE";
+
 /// The places of a machine's programs, caches and network. They hold only on that machine.
 const PLACES: &str = "PATH HOME LD_LIBRARY_PATH LIBRARY_PATH CPATH PKG_CONFIG_PATH CMAKE_PREFIX_PATH MANPATH INFOPATH \
     CARGO_HOME RUSTUP_HOME RUSTUP_TOOLCHAIN PYENV_* NVM_* ASDF_* MISE_* GOROOT GOPATH GOPROXY JAVA_HOME CUDA_HOME CUDA_PATH \
@@ -97,7 +101,7 @@ pub fn meaning(name: &str) -> Meaning {
         Meaning::Activation
     } else if lists(OF_SESSION, name) || lists(ASSIGNED, name) || is_of_windows {
         Meaning::OfSession
-    } else if lists(SETTINGS, name) {
+    } else if lists(SETTINGS, name) && !lists(OF_TERRAFORM, name) {
         Meaning::Setting
     } else {
         Meaning::Other
@@ -147,6 +151,8 @@ mod tests {
             ("XDG_SESSION_ID", Meaning::OfSession),
             ("CONDA_PREFIX", Meaning::Activation),
             ("CUDA_VISIBLE_DEVICES", Meaning::OfSession),
+            ("TF_DETERMINISTIC_OPS", Meaning::Setting),
+            ("TF_VAR_database", Meaning::Other),
             ("DATA_ROOT", Meaning::Other),
             ("seed", Meaning::Other),
         ] {
