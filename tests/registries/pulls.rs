@@ -127,18 +127,18 @@ fn layer_continues_where_it_broke_off() {
 fn fallback_is_asked_only_if_the_mirror_lacks_the_image() {
     let Some(site) = Site::start() else { return };
     let (mirror, fallback) = (&site.proxy, Proxy::before(&site.registry));
-    // The variable is always set, since the default is the real Docker Hub.
     let upload = |request: &str, faults: &[Fault], second: &str| {
         mirror.plan(request, faults);
         let mut command = site.home.command(&["image", "upload", "team/app:1"]);
         command.env("GREY_REGISTRY_MIRROR", &mirror.host).env("GREY_REGISTRY_FALLBACK", second);
         let ran = Ran::of(command.output().unwrap());
         mirror.requests();
+        assert_eq!(ran.errors.contains("set GREY_REGISTRY_FALLBACK=docker.io"), second.is_empty(), "{ran:?}");
         let is_said = ran.errors.contains(&format!("lacks docker.io/team/app:1; asking {second}"));
         (ran.status == 0, is_said, fallback.requests().len())
     };
     site.push(&[b"first"]);
-    assert_eq!(upload("manifests/1", &[MISSING; 2], "none"), (false, false, 0));
+    assert_eq!(upload("manifests/1", &[MISSING; 2], ""), (false, false, 0));
     assert_eq!(upload("/token", &[Status("403 No")], &fallback.host), (false, false, 0));
     assert_eq!(upload("manifests/1", &[MISSING; 2], &fallback.host), (true, true, 5));
     site.push(&[b"second"]);

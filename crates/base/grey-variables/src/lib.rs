@@ -80,8 +80,8 @@ variables! {
         DOWNLOADS: "the URL or the directory with the files of this release, from which `grey cluster up` takes the \
             binary for hosts of another system; by default the place where the release was published",
         REGISTRY_MIRROR: "the host that serves the images of Docker Hub",
-        REGISTRY_FALLBACK: "the host that is asked if the [mirror](sandbox.md#registries) lacks an image, or `none`; by \
-            default Docker Hub",
+        REGISTRY_FALLBACK: "the host that is asked if the [mirror](sandbox.md#registries) lacks an image, such as \
+            `docker.io`; by default `none`",
         INSECURE_REGISTRIES: "hosts that may be reached without TLS, separated by commas; loopback addresses always may",
         MACHINE: "the name of a machine, for the commands of the [autoscaler](../operate/autoscale.md)",
     }

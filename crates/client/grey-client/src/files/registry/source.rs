@@ -27,14 +27,16 @@ fn hosts(registry: &str, mirror: &str, fallback: &str) -> (String, Option<String
     }
     let host =
         |url: &str| url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/').to_owned();
-    let fallback = if fallback.is_empty() { DEFAULT_REGISTRY } else { fallback };
-    (host(mirror), (!fallback.eq_ignore_ascii_case("none")).then(|| host(fallback)))
+    // Docker Hub is no default, because anybody can register the name of a mirror's private image there.
+    let has_fallback = !fallback.is_empty() && !fallback.eq_ignore_ascii_case("none");
+    (host(mirror), has_fallback.then(|| host(fallback)))
 }
 
 /// The connections to the hosts of one image.
 pub(super) struct Hosts {
     current: Repository,
     fallback: Option<String>,
+    is_mirror: bool,
 }
 
 impl Hosts {
@@ -45,7 +47,8 @@ impl Hosts {
             &variable(grey_variables::REGISTRY_MIRROR),
             &variable(grey_variables::REGISTRY_FALLBACK),
         );
-        Ok(Hosts { current: Repository::open(first, &name.repository)?, fallback })
+        let is_mirror = first != name.registry;
+        Ok(Hosts { current: Repository::open(first, &name.repository)?, fallback, is_mirror })
     }
 }
 
@@ -100,8 +103,15 @@ impl Source<'_> {
                 let text = &format!("the mirror {} lacks {name}; asking {fallback}", self.hosts.current.host);
                 (self.listener)(Notice { kind: NoticeKind::Failure, text });
                 self.hosts.current = Repository::open(fallback, &name.repository)?;
+                self.hosts.is_mirror = false;
                 retries = Retries::default();
                 continue;
+            }
+            if self.hosts.is_mirror && failure.kind == Kind::Missing {
+                return Err(failure.error.hint(format!(
+                    "check the name; for a public image that the mirror lacks, set {}={DEFAULT_REGISTRY}",
+                    grey_variables::REGISTRY_FALLBACK
+                )));
             }
             let reason = failure.error.message.clone();
             let pause = retries.after(failure)?;
@@ -156,7 +166,8 @@ mod tests {
     fn only_a_mirror_of_docker_hub_has_a_fallback() {
         for (registry, mirror, fallback, expected) in [
             ("docker.io", "", "b.example", ("docker.io", None)),
-            ("docker.io", "https://a.example/", "", ("a.example", Some("docker.io"))),
+            ("docker.io", "https://a.example/", "", ("a.example", None)),
+            ("docker.io", "a.example", "docker.io", ("a.example", Some("docker.io"))),
             ("docker.io", "a.example", "https://b.example", ("a.example", Some("b.example"))),
             ("docker.io", "a.example", "none", ("a.example", None)),
             ("c.example", "a.example", "", ("c.example", None)),
