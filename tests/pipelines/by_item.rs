@@ -18,7 +18,7 @@ fn writes_samples(home: &Home) {
         [[task]]
         name = "count"
         each = { from = "clean" }
-        command = ["sh", "-ec", '[ ! -e $FAULTS/count-$NAME ]; env | grep -c ^GREY_IND > $NAME.n || true']
+        command = ["sh", "-ec", '[ ! -e $FAULTS/count-$NAME ]; env | grep -c ^GREY_IND..=[0-9] > $NAME.n || true']
         outputs = ["{.}.n"]
         [[task]]
         name = "label"
@@ -115,6 +115,24 @@ fn map_suggests_by_item_and_then_hits_at_any_position() {
     };
     assert_eq!(twice("--cache").matches("with --by-item").count(), 1);
     assert_has(&twice("--cache --by-item"), &["2 of 3 task(s) were cache hits"]);
+}
+
+#[test]
+fn program_of_the_worker_fails_on_an_index_that_its_task_lacks() {
+    let home = Home::new();
+    home.runs("mkdir tools; echo 'echo seed $((${GREY_INDEX:-0} + 1))' >tools/seed");
+    let submit = |shell: &str, each: &str| {
+        home.writes("job.toml", format!(
+            "version = 2\n[[task]]\ncache = true\neach = {{ items = ['a', 'b']{each} }}\ncommand = ['{shell}', '{}']",
+            home.path("tools/seed").display()
+        ));
+        "grey submit job.toml --wait >&2"
+    };
+    for shell in ["sh", "bash"] {
+        assert_has(&home.fails(submit(shell, "")), &["write index = true"]);
+    }
+    home.runs(submit("sh", ", index = true"));
+    assert_eq!(home.runs("grey job logs j3"), "seed 1\nseed 2\n");
 }
 
 #[test]

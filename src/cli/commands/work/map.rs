@@ -60,7 +60,7 @@ pub struct MapArguments {
     /// Directory or s3:// prefix for the files of all tasks [default: the project]
     #[arg(long, value_name = "DIR", help_heading = RESULTS_SUBJECT)]
     results: Option<PathBuf>,
-    /// Do not set $GREY_INDEX, so that --cache still finds a line's result after the line has moved
+    /// Give the tasks no number in $GREY_INDEX, so that --cache still finds a line's result after the line has moved
     #[arg(long, help_heading = RESULTS_SUBJECT)]
     by_item: bool,
     /// Exit with 0 if there are no items

@@ -138,6 +138,10 @@ fn with_project(value: &str, project: &[u8]) -> Vec<u8> {
     paths.join(&b':')
 }
 
+/// The value of `GREY_INDEX` in a task without an index. A program would take an unset variable for 0, but it fails on
+/// this text, as does the arithmetic of a shell.
+const NO_INDEX: &str = "no index here: write index = true in each, or leave out --by-item";
+
 /// Environment variables in rising precedence: Grey's defaults, the task's own, and those that only Grey may set.
 /// `directory` is the path by which the task knows the attempt's directory. Secrets are mounted only at the real one.
 fn environment(execution: &Execution, real_directory: &Path, directory: &Path) -> Vec<Vec<u8>> {
@@ -167,7 +171,7 @@ fn environment(execution: &Execution, real_directory: &Path, directory: &Path) -
         variables.insert(name, with_project(value, &below(WORK)));
     }
     if execution.spec.options.no_index.is_some() {
-        variables.remove(grey_variables::INDEX);
+        variables.insert(grey_variables::INDEX, NO_INDEX.as_bytes().to_vec());
     }
     for (name, value) in &execution.secrets.variables {
         variables.insert(name, value.clone());
