@@ -219,7 +219,7 @@ impl Settings {
     /// The settings for a kind of source, without credentials.
     ///
     /// # Errors
-    /// A setting would count for the user's own tool, and a build cannot get it.
+    /// A setting would count for the user's own tool, and a build cannot get it, or would disclose it.
     pub(crate) fn tools(&self, kind: Kind, has_lock: bool) -> Result<ToolSettings, EnvironmentError> {
         let mut tools = self.tools.clone();
         let mut refused = Vec::new();
@@ -242,6 +242,15 @@ impl Settings {
             refused.extend(self.pip.add_rules_for_uv(&mut tools));
         }
         self.pip.add_indexes_for_uv(&mut tools, has_lock);
+        // The settings are inputs of the build, which colleagues and the readers of a study can see.
+        let locations = text::json(&(&tools.variables, &tools.uv, &tools.pixi, &tools.conda, &tools.pip))?;
+        if let Some(host) = urls::host_with_token(&locations) {
+            return Err(EnvironmentError::Unsupported(format!(
+                "your settings have a URL of {host} that seems to contain a token, which the build's record would \
+                 disclose; write it as https://USER:TOKEN@{host}/PATH, or name the index in the project's files if \
+                 the URL is no secret"
+            )));
+        }
         if refused.is_empty() {
             return Ok(tools);
         }

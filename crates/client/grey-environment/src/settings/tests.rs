@@ -115,6 +115,25 @@ fn settings_that_a_build_cannot_get_are_refused_only_for_their_own_tool() {
 }
 
 #[test]
+fn tools_refuses_a_token_in_the_path_or_query_of_an_index() {
+    for (url, is_refused) in [
+        ("https://a.test/Xk3JqP9vTz2LmW8c/lab/tools/python/simple/", true),
+        ("https://a.test/1Ab2Cd-eFg3HiJk4LmN5oPq6R/lab/", true),
+        ("https://a.test/simple?token=hush", true),
+        ("https://me:Xk3JqP9vTz2LmW8c@a.test/basic/lab/tools/python/simple/", false),
+        ("https://a.test/artifactory/api/pypi/MyCompanyFeed2024/simple", false),
+        ("https://a.test/org/0b7e6c1a-52f4-4d0e-9c3b-7f1d2e8a6b45/_packaging/feed/pypi/simple/", false),
+        ("https://a.test/whl/nightly/cu128", false),
+    ] {
+        for variable in ["UV_DEFAULT_INDEX", "PIP_INDEX_URL"] {
+            let tools = settings(&[(variable, url)], &[]).tools(Kind::Requirements, false);
+            let message = tools.err().map(|error| error.to_string()).unwrap_or_default();
+            assert_eq!(message.contains("https://USER:TOKEN@a.test/PATH"), is_refused, "{variable} {url}");
+        }
+    }
+}
+
+#[test]
 fn channels_of_conda_keep_their_order_and_lose_their_tokens() {
     let files = [
         (".conda/condarc", "channels: [last]\nchannel_priority: flexible"),

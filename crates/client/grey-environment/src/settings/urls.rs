@@ -8,6 +8,9 @@ use toml::{Table, Value};
 use crate::recipe::Login;
 use crate::text;
 
+/// The length of Cloudsmith's tokens. Those of other indexes are longer.
+const MIN_TOKEN_BYTES: usize = 16;
+
 /// The facts about the URLs in the files of a user or of a project.
 #[derive(Clone, Default)]
 pub(crate) struct Urls {
@@ -70,6 +73,27 @@ impl Urls {
             self.named.entry(super::variable_name(name)).or_insert(host.to_owned());
         }
     }
+}
+
+/// The host of the first URL in a JSON text that seems to have a token in its path or its query.
+pub(super) fn host_with_token(text: &str) -> Option<String> {
+    for piece in text.split("://").skip(1) {
+        let url = piece.split(['"', '\\', ' ']).next().unwrap_or(piece);
+        let (address, rest) = url.split_once('/').unwrap_or((url, ""));
+        if grey_variables::shell::is_credential("", rest) || rest.split(['/', '=', '&']).any(is_random) {
+            return Some(host_of(address));
+        }
+    }
+    None
+}
+
+/// Whether a word was drawn by chance. Names that people choose have few capitals, or only capitals.
+fn is_random(word: &str) -> bool {
+    let capitals = word.bytes().filter(u8::is_ascii_uppercase).count();
+    word.len() >= MIN_TOKEN_BYTES
+        && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        && word.bytes().any(|byte| byte.is_ascii_lowercase())
+        && capitals * 4 >= word.len()
 }
 
 /// People paste tokens without escaping their `/`. The text before it is then no host with a port.
