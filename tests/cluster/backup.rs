@@ -375,7 +375,7 @@ fn restored_lab_cluster_has_its_lab_root() {
 }
 
 #[test]
-fn restore_names_its_obstacles_and_can_keep_an_old_backup() {
+fn restore_names_its_obstacles_and_keeps_the_data_of_an_old_backup() {
     let cluster = TestCluster::founded(2);
     wait_until("the cluster has retention times", || {
         cluster.grey(&["cluster", "retention", "--now", "--logs", "1s"]).status == 0
@@ -418,7 +418,7 @@ fn restore_names_its_obstacles_and_can_keep_an_old_backup() {
     );
     wait_until("the backup is old", || {
         drop(std::fs::remove_dir_all(cluster.path("tried")));
-        grey("tried", restore).errors.contains("with --extend-retention")
+        grey("tried", restore).errors.contains("have grown by 1 day")
     });
     std::fs::remove_file(cluster.path("tried/node.json")).unwrap();
     std::fs::write(cluster.path("tried/restoring"), "").unwrap();
@@ -427,8 +427,8 @@ fn restore_names_its_obstacles_and_can_keep_an_old_backup() {
     }
     // A server that starts before the restore is no obstacle.
     assert_ne!(grey("s2", "server").status, 0);
-    let restored = grey("s2", &format!("{restore} --extend-retention"));
-    assert!(restored.status == 0 && !restored.errors.contains("warning"), "{}", restored.errors);
+    let restored = grey("s2", restore);
+    assert_eq!(restored.status, 0, "{}", restored.errors);
     std::fs::copy(cluster.path("s2/operator.token"), cluster.path("operator.token")).unwrap();
     cluster.start_server("s2");
     wait_until("logs stay for another day", || {

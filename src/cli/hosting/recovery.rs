@@ -48,7 +48,7 @@ pub struct RestoreArguments {
     /// Root key of the cluster, created by `grey cluster init`
     #[arg(long, value_name = "FILE", help_heading = "Restore")]
     root_key: PathBuf,
-    /// Add the backup's age to the retention times, so that its logs, files and records do not expire at once
+    /// Add the backup's age to the retention times even if it is below half of that of logs and results
     #[arg(long, help_heading = "Restore")]
     extend_retention: bool,
     #[command(flatten)]
@@ -283,12 +283,12 @@ pub fn snapshot(arguments: &SnapshotArguments, target: &Target, output: &Output)
 /// The things that the operator of a restored cluster has to act on.
 fn warnings(restored: &RestoredServer) -> Vec<String> {
     let mut warnings = shortcomings(&restored.summary);
-    if restored.is_expiring {
-        warnings.push(
-            "the backup is old, and the server removes what has expired since; to keep that, restore it again with \
-             --extend-retention"
-                .to_owned(),
-        );
+    if restored.extension_days > 0 {
+        warnings.push(format!(
+            "the retention times have grown by {} day(s), so that the backup's data does not expire at once; \
+             `grey cluster retention` shortens them again",
+            restored.extension_days
+        ));
     }
     warnings
 }

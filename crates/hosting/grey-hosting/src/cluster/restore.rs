@@ -43,8 +43,8 @@ pub struct Restored {
     pub server: u64,
     /// The contents of the backup.
     pub summary: SnapshotSummary,
-    /// Whether the backup is so old that the server will soon remove much of its content.
-    pub is_expiring: bool,
+    /// The days that were added to the retention times.
+    pub extension_days: u64,
     /// The id of the key that the cluster's secrets need, if it has any.
     pub secrets_key: Option<Digest>,
 }
@@ -52,9 +52,24 @@ pub struct Restored {
 /// The facts about a server that was written.
 struct Written {
     server: u64,
-    /// The shortest retention time of results in the backup.
-    shortest_retention_ms: u64,
+    extension_days: u64,
     secrets_key: Option<Digest>,
+}
+
+/// The time since a backup was taken.
+#[derive(Clone, Copy)]
+struct Age {
+    ms: u64,
+    /// Whether the retention times grow by it even if it is short.
+    always_counts: bool,
+}
+
+impl Age {
+    /// Without these days, the server would remove much of an old backup as soon as it starts.
+    fn extension_days(self, shortest_retention_ms: u64) -> u64 {
+        let is_old = self.ms > shortest_retention_ms / 2;
+        if is_old || self.always_counts { self.ms.div_ceil(DAY_MS) } else { 0 }
+    }
 }
 
 /// Restores a backup into a directory.
@@ -138,7 +153,7 @@ impl Visitor for Restores<'_> {
 }
 
 /// Restores a backup into a directory, as its cluster's first server. It checks the whole backup before it writes.
-/// `extends_retention` adds the backup's age to the cluster's retention times.
+/// The backup's age is added to the cluster's retention times if it is old, or with `extends_retention`.
 ///
 /// # Errors
 /// When the directory is not empty, the backup is damaged, the root key is that of another cluster, or the disk fails.
@@ -182,27 +197,20 @@ pub fn restore(
             "{location} already has files of this cluster; restore into another prefix"
         )));
     }
-    let age_ms = wall_ms().saturating_sub(summary.taken_wall_ms);
-    let written = write_server(
-        config,
-        (&runtime, bucket.as_ref()),
-        snapshot,
-        root_key,
-        &header,
-        extends_retention.then_some(age_ms),
-    );
+    let age = Age { ms: wall_ms().saturating_sub(summary.taken_wall_ms), always_counts: extends_retention };
+    let written = write_server(config, (&runtime, bucket.as_ref()), snapshot, root_key, &header, age);
     if written.is_err() {
         // A repetition needs an empty directory.
         for path in contents(directory).unwrap_or_default() {
             drop(std::fs::remove_file(&path).or_else(|_| std::fs::remove_dir_all(&path)));
         }
     }
-    let Written { server, shortest_retention_ms, secrets_key } = written?;
+    let Written { server, extension_days, secrets_key } = written?;
     Ok(Restored {
         founded: Founded::in_directory(directory, header.cluster, false),
         server,
         summary,
-        is_expiring: !extends_retention && age_ms > shortest_retention_ms / 2,
+        extension_days,
         secrets_key,
     })
 }
@@ -223,7 +231,7 @@ fn write_server(
     snapshot: &Path,
     root_key: &SigningKey,
     header: &Header,
-    extension_ms: Option<u64>,
+    age: Age,
 ) -> Result<Written, NodeError> {
     let directory = config.data_dir.as_path();
     check_format(directory)?;
@@ -268,19 +276,18 @@ fn write_server(
         issuers: issuers?,
     };
     let mut commands = vec![Command::Recover(Recover { keeper, wall_ms: wall_ms() })];
+    let mut extension_days = 0;
     // Without the row, the server's configuration has the times.
-    let time_ms_of =
-        |retained| state.retention().map_or(config.retention.time_ms(retained), |row| row.time_ms(retained));
-    if let Some(extension_ms) = extension_ms.filter(|_| state.retention().is_some()) {
+    if let Some(row) = state.retention() {
+        extension_days = age.extension_days(row.time_ms(Retained::Logs).min(row.time_ms(Retained::Results)));
         let extended = |retained| {
-            (
-                retained,
-                time_ms_of(retained)
-                    .saturating_add(extension_ms.next_multiple_of(DAY_MS))
-                    .min(limits::RETENTION_MS),
-            )
+            let time_ms = row.time_ms(retained).saturating_add(extension_days.saturating_mul(DAY_MS));
+            (retained, time_ms.min(limits::RETENTION_MS))
         };
-        commands.push(Command::SetRetention(SetRetention { times_ms: Retained::ALL.map(extended).into() }));
+        if extension_days > 0 {
+            commands
+                .push(Command::SetRetention(SetRetention { times_ms: Retained::ALL.map(extended).into() }));
+        }
     }
     let entries: Result<_, _> =
         commands.into_iter().map(|command| Entry { time_ms, command }.encode()).collect();
@@ -290,9 +297,14 @@ fn write_server(
     NodeCredentials::accepted(directory, grey_core::NodeRole::Server, &first.accept)?;
     std::fs::remove_file(directory.join(RESTORING_FILE)).map_err(NodeError::io("remove", RESTORING_FILE))?;
     sync_directory(directory)?;
-    Ok(Written {
-        server,
-        shortest_retention_ms: time_ms_of(Retained::Logs).min(time_ms_of(Retained::Results)),
-        secrets_key: state.secrets_key().map(|key| key.id),
-    })
+    Ok(Written { server, extension_days, secrets_key: state.secrets_key().map(|key| key.id) })
+}
+
+#[test]
+fn extension_days_cover_the_age_of_an_old_backup() {
+    for (age_hours, always_counts, expected) in [(1, false, 0), (84, false, 0), (85, false, 4), (1, true, 1)]
+    {
+        let age = Age { ms: age_hours * DAY_MS / 24, always_counts };
+        assert_eq!(age.extension_days(7 * DAY_MS), expected, "{age_hours}");
+    }
 }

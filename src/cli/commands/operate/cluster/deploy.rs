@@ -80,7 +80,7 @@ pub struct UpArguments {
     /// Root key of the cluster, if this machine has not set it up
     #[arg(long, value_name = "FILE", requires = "restore", help_heading = "Restore")]
     root_key: Option<PathBuf>,
-    /// Add the backup's age to the retention times, so that its logs, files and records do not expire at once
+    /// Add the backup's age to the retention times even if it is below half of that of logs and results
     #[arg(long, requires = "restore", help_heading = "Restore")]
     extend_retention: bool,
 }
