@@ -10,7 +10,7 @@ use grey_proof::{
     Digest, Evidence, ExecutionEvidence, Flag, MAX_BUNDLE_BYTES, Proof, RootFile, Uncompared, Verification,
 };
 
-use crate::saved_files::files_below;
+use crate::saved_files::{HAS_EXECUTABLE_BIT, files_below};
 use crate::statements::{Circumstances, REQUIRED, Requirements, shown_user};
 use crate::verdict::{Findings, Gap, Report, Strictness, Verdict};
 
@@ -44,6 +44,13 @@ pub fn verify(path: &Path, name: &Path, root: &RootFile, given: Comparisons<'_>)
     if let Some(files) = &mut files {
         let proof_path = own_path(name, given.results);
         files.retain(|file| Some(&file.path) != proof_path.as_ref() || signed.contains(file.path.as_slice()));
+        if !HAS_EXECUTABLE_BIT {
+            let programs = proof.result().files.iter().filter(|file| file.executable);
+            let programs = BTreeSet::from_iter(programs.map(|file| &file.path));
+            for file in files {
+                file.executable = programs.contains(&file.path);
+            }
+        }
     }
     let evidence = Evidence {
         stdout: given.stdout.map(digest_of).transpose()?,

@@ -11,6 +11,8 @@ use grey_proof::{DIRECTORY_MARK, Digest, EvidenceFile};
 
 /// Maximum number of files of a result, and so of files to compare.
 const MAX_FILES: usize = 100_000;
+/// Windows has none, so an honest copy of a result lacks it there.
+pub(crate) const HAS_EXECUTABLE_BIT: bool = cfg!(unix);
 
 /// Whether a file manager writes files of this name into each directory that it shows.
 pub(crate) fn is_of_file_manager(path: &Path) -> bool {

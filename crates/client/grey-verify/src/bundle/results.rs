@@ -12,7 +12,7 @@ use grey_proof::{DIRECTORY_MARK, EvidenceFile, ResultFile};
 
 use super::chain::{Chain, Task};
 use super::companions::is_companion;
-use crate::saved_files::{files_below, is_of_file_manager};
+use crate::saved_files::{HAS_EXECUTABLE_BIT, files_below, is_of_file_manager};
 use crate::verdict::{Findings, Gap};
 
 pub(super) const CHECK: &str = "results";
@@ -88,7 +88,7 @@ fn difference(
         }
         of.converted.borrow_mut().insert(path);
     }
-    (own.executable != signed.executable)
+    (HAS_EXECUTABLE_BIT && own.executable != signed.executable)
         .then_some("differs from the signed file in whether it is executable")
 }
 
@@ -136,9 +136,10 @@ pub(super) fn differences_of_task(
     }
     let Some(files) = of.chain.files_of(task) else { return Ok(found) };
     let named = differences(of, directory, &files)?;
-    // Other line endings change the digest of the whole directory, too.
-    let is_converted = || of.converted.borrow().iter().any(|path| path.starts_with(directory));
-    Ok(if named.is_empty() && !is_converted() { found } else { named })
+    // Other line endings change the digest of the whole directory, too, as does a lost executable bit.
+    let is_converted = of.converted.borrow().iter().any(|path| path.starts_with(directory));
+    let lacks_bit = !HAS_EXECUTABLE_BIT && files.iter().any(|file| file.executable);
+    Ok(if named.is_empty() && !is_converted && !lacks_bit { found } else { named })
 }
 
 /// The task whose directory has this name.
