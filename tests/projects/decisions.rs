@@ -67,6 +67,23 @@ fn untracked_private_key_needs_a_decision_and_a_tracked_one_does_not() {
 }
 
 #[test]
+fn keys_and_tokens_of_grey_need_a_decision_and_its_data_directory_stays_behind() {
+    let user = Author::new();
+    user.write("me.token", "grey-token-1.abc\n");
+    user.write("words.token", "a cat\n");
+    user.exits(
+        0,
+        "git init -q; grey run --no-defaults true; mkdir node; cp $GREY_DATA/format $GREY_DATA/*.key node",
+    );
+    user.says(
+        125,
+        "cp node/root.key copy.key; grey run true",
+        "grey init --leave=copy.key --leave=me.token\n",
+    );
+    user.prints("rm copy.key me.token; grey run --ignored send find . -type f", "./words.token\n");
+}
+
+#[test]
 fn secret_within_an_input_directory_needs_a_decision_and_one_that_is_named_does_not() {
     let user = Author::new();
     user.write("sub/.env", "KEY=hush\n");
@@ -97,6 +114,9 @@ fn command_on_another_machine_gets_only_the_ignored_files_that_came_from_there()
             .text,
         "1\n"
     );
+    let ran =
+        shell("grey run --name s --each n=1 sh -c 'echo {n} > o' >&2; grey run cat grey-results/s/n=1/o");
+    assert_eq!(ran.text, "1\n", "{ran:?}");
     // The worker has a home of its own.
     assert_eq!(shell("grey run -q sh -c \"test \\$HOME != $HOME\"").status, 0);
     let ran = shell(&format!("echo mine >> runs/n; {count}"));

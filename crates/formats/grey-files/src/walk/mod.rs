@@ -12,7 +12,7 @@ use crate::git::{GIT, Variables};
 use crate::links::{Destination, Root, destination, path_inside};
 use crate::paths::{local, names, portable, sent_path};
 use crate::remark::Remark;
-use crate::secret::is_secret;
+use crate::secret::{is_of_node, is_secret};
 use crate::selection::{
     GIT_IGNORE, LEAVE, PERSONAL_FILE, Reason, RuleReader, SWEEP_RESULTS, Scope, Standing, has_needless_name,
     is_of_tool,
@@ -260,6 +260,9 @@ impl<E: From<FilesError>> Walker<'_, E> {
         let mut entries =
             Vec::from_iter(entries.iter().map(|entry| (name_of(entry.file_name().as_ref()), entry)));
         entries.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        // A task would get the cluster's keys and databases, and each run would add to them.
+        let has_name = |wanted: &[u8]| entries.binary_search_by(|(name, _)| name[..].cmp(wanted)).is_ok();
+        let is_of_node = self.rules.is_some() && !scope.has_tracked() && is_of_node(has_name);
         for (name, entry) in entries {
             // Both forms of a name lead to the file there, and a fetch knows it by the one that was sent.
             let local = if cfg!(target_os = "macos") { directory.join(local(&name)) } else { entry.path() };
@@ -269,6 +272,8 @@ impl<E: From<FilesError>> Walker<'_, E> {
                 self.leave_out(candidate, kind.is_dir(), Reason::Other("Git's own files"));
             } else if self.rules.is_some() && candidate.name == PERSONAL_FILE.as_bytes() {
                 self.leave_out(candidate, kind.is_dir(), Reason::Other("your own defaults"));
+            } else if is_of_node {
+                self.leave_out(candidate, kind.is_dir(), Reason::Other("the data of a node"));
             } else if self.settings.replaced.contains(&candidate.path) {
                 self.leave_out(candidate, kind.is_dir(), Reason::Other(REPLACED));
             } else if kind.is_dir() {
