@@ -42,6 +42,18 @@ fn sweep_prints_its_table_and_keeps_the_files_of_each_row_out_of_git() {
 }
 
 #[test]
+fn later_command_gets_the_results_of_a_sweep_only_if_its_code_mentions_them() {
+    let author = author();
+    author.exits(0, &sweep("--each rate=5 --each seed=1"));
+    author.exits(
+        0,
+        "grey run --name one sh train.sh 1 1; rm metrics.json; grey job publish one --out ../study",
+    );
+    author.write("sub/count.sh", "find grey-results -name metrics.json | wc -l");
+    author.prints("grey run sh -c 'sh sub/*.sh'", "1\n");
+}
+
+#[test]
 fn added_value_of_a_cached_sweep_is_the_only_one_that_runs() {
     let author = author();
     author.exits(0, &sweep("--cache --each rate=5,2 --each seed=1..2"));

@@ -45,6 +45,12 @@ pub fn in_text(text: &[u8], names: &BTreeSet<&str>) -> BTreeSet<String> {
             found.insert(word.to_owned());
         }
     }
+    // A hyphen ends a word, so such a name needs a search of its own.
+    for name in names.iter().filter(|name| name.contains('-')) {
+        if grey_io::text::for_search(text).contains(name) {
+            found.insert((*name).to_owned());
+        }
+    }
     found
 }
 
@@ -104,5 +110,6 @@ mod tests {
         let names = BTreeSet::from(["LR", "SEED", "lr", "X"]);
         let text = b"os.environ['SEED'] ${LR:-1} MY_X X2 \xff lr_decay";
         assert_eq!(Vec::from_iter(in_text(text, &names)), ["LR", "SEED"]);
+        assert_eq!(Vec::from_iter(in_text(b"open('a-b/c')", &BTreeSet::from(["a-b", "a-c"]))), ["a-b"]);
     }
 }

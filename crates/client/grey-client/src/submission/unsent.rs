@@ -1,11 +1,11 @@
 //! Finds the entries of a project that its tasks would miss, and decides about those that need no question.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use grey_api::TaskRequest;
-use grey_files::{Cause, SWEEP_RESULTS, Unsent};
-use grey_inputs::{Inputs, ProjectPart};
+use grey_files::{Cause, GIT_IGNORE, SWEEP_RESULTS, Unsent};
+use grey_inputs::{Inputs, ProjectPart, mentions};
 use grey_taskfile::{Kind, Personal, Prepared};
 
 use crate::connection::session::Target;
@@ -87,16 +87,15 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// Whether a command or a script that it names may read the results of sweeps.
+    /// Whether a task may read the results of sweeps. As with variables, all sources count for a command, and the
+    /// scripts that it names for declared work.
     fn mentions_sweep_results(&self) -> bool {
+        let names = BTreeSet::from([SWEEP_RESULTS]);
         self.tasks.iter().any(|task| {
-            let mut scripts = self.inputs.scripts_of(task).into_iter();
-            let names_them = |path: PathBuf| {
-                std::fs::read(path)
-                    .is_ok_and(|bytes| grey_io::text::for_search(&bytes).contains(SWEEP_RESULTS))
-            };
+            let scripts = self.inputs.scripts_of(task);
             task.command.iter().any(|word| word.contains(SWEEP_RESULTS))
-                || scripts.any(|(_, path)| names_them(path))
+                || scripts.iter().any(|(_, path)| !mentions::in_file(path, &names).is_empty())
+                || (self.is_command && !self.inputs.mentions(task, &names).is_empty())
         })
     }
 
@@ -108,11 +107,13 @@ impl<'a> Rules<'a> {
         if files.is_empty() {
             return Ok(Some(Answer::Leave));
         }
+        let are_of_sweeps = files.iter().all(|(path, _)| path.iter().any(|name| name == SWEEP_RESULTS));
+        if are_of_sweeps && !self.mentions_sweep_results() {
+            return Ok(Some(Answer::Leave));
+        }
         if !self.is_command {
             let are_outputs = files.iter().all(|(path, _)| !self.outputs.has(&portable(path), false));
-            let are_of_sweeps = files.iter().all(|(path, _)| path.iter().any(|name| name == SWEEP_RESULTS));
-            let is_needless = are_outputs || (are_of_sweeps && !self.mentions_sweep_results());
-            return Ok(is_needless.then_some(Answer::Leave));
+            return Ok(are_outputs.then_some(Answer::Leave));
         }
         let size_bytes = files.iter().map(|(_, facts)| facts.len()).sum();
         let Some(left_bytes) = self.left_bytes.checked_sub(size_bytes) else { return Ok(None) };
@@ -123,6 +124,10 @@ impl<'a> Rules<'a> {
                 // A symlink in a fetched directory has no data of its own, and one that leads elsewhere gets its question.
                 // An empty file is often the one that the shell has just opened for the output of this command.
                 if facts.is_symlink() || (facts.is_file() && facts.len() == 0) {
+                    continue;
+                }
+                // Grey has written this file itself.
+                if path.ends_with(Path::new(SWEEP_RESULTS).join(GIT_IGNORE)) {
                     continue;
                 }
                 let digest =
