@@ -42,6 +42,17 @@ fn declared_work_that_mentions_a_variable_of_the_shell_is_refused() {
 }
 
 #[test]
+fn declared_work_is_refused_for_a_script_that_another_one_starts() {
+    let user = Author::new();
+    user.write("sub/fit.js", "console.log(process.env.LR)\n");
+    user.write("Makefile", "go:\n\tnode sub/fit.js\n");
+    user.write("package.json", r#"{"scripts": {"go": "node sub/fit.js"}}"#);
+    for command in ["make go", "npm run go", "node sub/fit"] {
+        user.says(2, &format!("git init -q; LR=0.5 grey run --cache {command}"), "`sub/fit.js` mentions LR");
+    }
+}
+
+#[test]
 fn variables_of_the_shell_and_times_of_files_are_no_part_of_an_idempotency_key() {
     let user = Author::new();
     user.write("seed.sh", "echo $SEED\n");

@@ -323,26 +323,28 @@ impl Inputs {
         let is_separator = |letter: char| letter.is_whitespace() || "\"';|&()<>=".contains(letter);
         let words = task.command.iter().flat_map(|part| part.split(is_separator));
         let mut names = Vec::new();
-        let mut is_module = false;
+        let mut previous = "";
         for word in words {
             names.push(word.to_owned());
             if word == "make" {
                 names.extend(["GNUmakefile", "makefile", "Makefile"].map(str::to_owned));
-            } else if is_module {
+            } else if ["npm", "pnpm", "yarn"].contains(&word) {
+                names.push("package.json".to_owned());
+            } else if previous == "node" {
+                names.push(format!("{word}.js"));
+            } else if previous == "-m" {
                 let path = word.replace('.', "/");
                 names.extend([format!("{path}.py"), format!("{path}/__main__.py")]);
             }
-            is_module = word == "-m";
+            previous = word;
         }
         names.into_iter().filter_map(|name| self.script_at(task, &name).map(|path| (name, path))).collect()
     }
 
-    /// The files of a task that one of its Python scripts imports, also through others. Each has its path as a word.
+    /// The source files of a task that one of its scripts imports or names, also through others. Each has its path as a
+    /// word.
     pub fn modules_of(&self, task: &TaskRequest, script: &str) -> Vec<(String, PathBuf)> {
         let mut found = Vec::new();
-        if !script.ends_with(".py") {
-            return found;
-        }
         let mut unread = vec![PathBuf::from(script)];
         let mut seen = BTreeSet::from_iter(unread.clone());
         while let Some(place) = unread.pop() {

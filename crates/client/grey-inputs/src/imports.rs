@@ -1,6 +1,8 @@
-//! Finds the files that a Python script may import.
+//! Finds the files that a script may import or start.
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
+
+use crate::mentions::is_source;
 
 /// The most lines of one statement that are read.
 const MAX_LINES: usize = 200;
@@ -41,9 +43,50 @@ fn modules(source: &str) -> Vec<String> {
     found
 }
 
+/// The paths that the words of a script may mean, from the working directory or from the script's own.
+fn named_files(source: &str, script: &Path) -> Vec<PathBuf> {
+    let is_separator = |letter: char| !letter.is_alphanumeric() && !"_./-$".contains(letter);
+    let mut paths = Vec::new();
+    for word in source.split(is_separator) {
+        // A path can follow a variable, as in `$HERE/fit.sh` and `${HERE}/fit.sh`.
+        let word = match word.split_once('/') {
+            Some((start, rest)) if start.is_empty() || start.starts_with('$') => rest,
+            _ => word,
+        };
+        let mut names = Vec::new();
+        if word.starts_with("./") || word.starts_with("../") {
+            // Programs have no extension, and JavaScript leaves it out.
+            names.extend(["", ".js", ".ts", "/index.js"].map(|ending| format!("{word}{ending}")));
+        } else if word.contains('.') && is_source(Path::new(word), false) {
+            names.push(word.to_owned());
+        }
+        for name in names {
+            paths.extend(joined(Path::new(""), &name));
+            paths.extend(script.parent().and_then(|directory| joined(directory, &name)));
+        }
+    }
+    paths
+}
+
+/// The path without `.` and `..`, unless it leads above the working directory.
+fn joined(directory: &Path, name: &str) -> Option<PathBuf> {
+    let mut path = PathBuf::new();
+    for part in directory.join(name).components() {
+        match part {
+            Component::Normal(part) => path.push(part),
+            Component::ParentDir if !path.pop() => return None,
+            _ => {}
+        }
+    }
+    Some(path)
+}
+
 /// The paths at which the modules of a script may lie. `main` is the script that the command names.
 pub(crate) fn candidates(source: &str, script: &Path, main: &Path) -> Vec<PathBuf> {
-    let mut paths = Vec::new();
+    let mut paths = named_files(source, script);
+    if script.extension().is_none_or(|extension| extension != "py") {
+        return paths;
+    }
     for module in modules(source) {
         let name = module.trim_start_matches('.');
         let roots = match module.len() - name.len() {
@@ -64,6 +107,19 @@ pub(crate) fn candidates(source: &str, script: &Path, main: &Path) -> Vec<PathBu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn candidates_have_the_scripts_that_a_script_names() {
+        for (script, source, expected) in [
+            ("Makefile", "go:\n\tnode p.js data.csv", "p.js"),
+            ("bin/all.sh", "sh $HERE/fit.sh", "bin/fit.sh"),
+            ("lib/a/main.js", "require('../util')", "lib/util.js"),
+            ("main.py", "run(['./tools/fit'])", "tools/fit"),
+        ] {
+            let found = candidates(source, Path::new(script), Path::new(script));
+            assert!(found.contains(&expected.into()) && !found.contains(&"data.csv".into()), "{found:?}");
+        }
+    }
 
     #[test]
     fn modules_are_found_in_each_form_of_import() {
