@@ -91,6 +91,9 @@ fn credential_is_published_only_on_request() {
     assert_has(&ran.errors, &["--disclose HF_TOKEN"]);
     assert!(!(ran.text + &ran.errors).contains("hush") && !author.home.file("study").exists());
     author.exits(0, "grey job publish --out ../study --disclose HF_TOKEN");
+    // A secret is no disclosed value.
+    author.exits(0, &format!("export HF_TOKEN=hush; {}", SWEEP.replace("-e SCALE", "-e HF_TOKEN -e SCALE")));
+    author.exits(0, "grey job publish --out ../second --allow secrets; ! grep -r hush ../second");
 }
 
 #[test]

@@ -38,7 +38,8 @@ pub(super) fn names(chain: &Chain) -> BTreeSet<&str> {
             found.extend(of_command(&program.command));
         }
         for (name, value) in &program.environment {
-            if is_credential(name, value) {
+            // This one only stands for the secrets, and has none of their values.
+            if name != grey_variables::SECRET_ENV && is_credential(name, value) {
                 found.insert(name.as_str());
             }
         }

@@ -158,7 +158,7 @@ fn remedy(report: &Report) -> &'static str {
     if has_gap("packages") {
         "commit a lock file with hashes, as `grey environment lock` writes it, and run the job again; --allow packages accepts the gap"
     } else if gaps.is_empty() || has_gap("uncommitted") {
-        "commit the files that the job got, or name data with `grey data add`; if they have changed since, or are outputs of an earlier run, clean up and run it again"
+        "commit the files that the job got, or name data with `grey data add` or `--project . --in PATH`; if they have changed since, or are outputs of an earlier run, clean up and run it again"
     } else {
         "remove the cause that the verdict names, or accept a gap with --allow NAME"
     }
