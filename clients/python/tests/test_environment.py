@@ -154,7 +154,7 @@ def test_installed_package_with_other_sources_is_not_preferred(monkeypatch, tmp_
     write(tmp_path, {"versioned/__init__.py": "VERSION = 1"})
     monkeypatch.syspath_prepend(tmp_path)
     for source, is_found in ((b"VERSION = 1", True), (b"VERSION = 2", False)):
-        finder = CompletePackages({"versioned": {"__init__.py": importlib.util.source_hash(source)}}, "/calls.zip")
+        finder = CompletePackages({"versioned": {"__init__.py": importlib.util.source_hash(source)}}, "/calls.zip", {})
         assert (finder.find_spec("versioned") is not None) == is_found
 
 

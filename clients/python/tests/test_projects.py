@@ -159,6 +159,42 @@ print(executor.submit(lambda: importlib.resources.files(own).joinpath("data.txt"
     ] * 2
 
 
+def test_module_finds_the_files_beside_it_or_its_cached_call_fails(run_program, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    subprocess.run(["git", "init", "--quiet"], check=True)
+    reader = "import pathlib\nfile = pathlib.Path(__file__).with_name('rate')\n"
+    reader += "def rate(): return file.read_text() if file.exists() else 'default'"
+    for directory, module in ((".", "flat.py"), ("own", "late.py")):
+        (tmp_path / directory / module).write_text(reader)
+        (tmp_path / directory / "rate").write_text(directory)
+    lines = run_program("""
+import flat, own.late
+def rates(): return flat.rate() + own.late.rate()
+inputs = {"rate": "rate", "own/rate": "own/rate"}
+for options in (dict(inputs=inputs, cache=True), dict(project=".", cache=True), dict(inputs=inputs, project=False)):
+    print(grey.Executor(options=grey.Options(**options)).submit(rates).result())
+print(grey.Executor(options=grey.Options(cache=True)).submit(rates).exception())
+""")
+    assert lines[:3] == [".own"] * 3
+    assert "which your project has" in "\n".join(lines[3:])
+
+
+def test_call_removes_a_file_that_only_calls_have_written(run_program, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    subprocess.run(["git", "init", "--quiet"], check=True)
+    (tmp_path / "mine").write_text("x")
+    assert run_program("""
+import os
+def append(name):
+    with open(name, "a") as file:
+        file.write("x")
+for name in ("log", "mine"):
+    for function in (append, append, os.remove):
+        executor.submit(function, name).result()
+    print(os.path.exists(name))
+""") == ["False", "True"]
+
+
 def test_each_call_gets_its_own_copy_of_a_function_with_state(run_program):
     assert run_program("""
 import functools, random

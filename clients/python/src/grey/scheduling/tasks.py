@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from grey.shipping.bundle import LAUNCHER, PROJECT_PATH, STARTUP, Bundle, BundleFile, digest_of, installation
+from grey.shipping.bundle import HOMES, LAUNCHER, PROJECT_PATH, STARTUP, Bundle, BundleFile, digest_of, installation
 from grey.shipping.snapshots import VERSION
 from grey.shipping.values import InCluster, Reference, Value
 from grey.worker.formats import BATCH_FILE, BATCH_VARIABLE, PROTOCOL, RESULT, SERVE, SINGLE, VALUE_FILE
@@ -178,8 +178,13 @@ class TaskBuilder:
         own = [entry(file.path, self._upload(file.content, file.digest)) for file in files]
         request["name"] = shortened(function.name)
         request["command"] = [self.python_of(setup), from_start(setup, LAUNCHER), *map(str, arguments)]
-        request["inputs"] = [*request.get("inputs", ()), *own, *inputs]
         variables = {PROJECT_PATH: path} if (path := project_path(setup)) else {}
+        # The worker notices if a cached call looks for a file that it lacks. Other calls without files get an
+        # explanation from the path in the archive.
+        is_at_home = setup.is_cached or request.get("inputs") or request.get("directories")
+        if is_at_home and (homes := self.bundle.homes(function.snapshot.directory)):
+            variables[HOMES] = homes
+        request["inputs"] = [*request.get("inputs", ()), *own, *inputs]
         if self.python_of(setup) == sys.executable and not setup.is_isolated and "PYTHONPATH" in os.environ:
             # It is a part of this interpreter's packages, so even declared work has it.
             variables["PYTHONPATH"] = os.environ["PYTHONPATH"]

@@ -52,6 +52,8 @@ LAUNCHER = f"{DIRECTORY}/calls.py"
 STARTUP = f"{DIRECTORY}/startup"
 # The variable with the directories of the project from which the program imports.
 PROJECT_PATH = "CALLS_PATH"
+# The variable with the directory of each module and package that lies among the task's files, as `NAME=PATH:…`.
+HOMES = "CALLS_HOMES"
 # These are the caller's, or are sent anyway.
 NEVER_SENT = {"__main__", "__mp_main__", "grey", "cloudpickle"}
 # Bytecode that is never compared with its source (PEP 552).
@@ -95,9 +97,13 @@ def load(archive):
     # A module can look for files beside itself, so the copy in the project comes before the archive.
     if "{project_path}" in os.environ:
         partial.update({others!r})
-    if partial:
+    homes = {{}}
+    for entry in filter(None, os.environ.get("{homes}", "").split(":")):
+        name, _, directory = entry.partition("=")
+        homes[name] = os.path.normpath(os.path.join(os.path.dirname(os.path.dirname(archive)), directory))
+    if partial or homes:
         finder = namespace("grey_complete_packages", "{finder}")
-        sys.meta_path.insert(0, finder["CompletePackages"](partial, archive))
+        sys.meta_path.insert(0, finder["CompletePackages"](partial, archive, homes))
     return worker["main"]
 
 
@@ -180,6 +186,7 @@ class Bundle:
         self._files: list[BundleFile] = []
         self._sources: dict[str, Path] = {}
         self._stable: dict[bool, tuple[list[BundleFile], dict[str, Source]]] = {}
+        self._homes: dict[str, str] = {}
         self.partial: dict[str, dict[str, bytes]] = {}
         """The result of `partial_packages` for the present files."""
 
@@ -197,6 +204,13 @@ class Bundle:
                 places = {IN_ARCHIVE + name: Source(str(file)) for name, file in self._sources.items()}
                 self._stable[is_movable] = self._built(is_stable=True, is_movable=is_movable), places
             return self._stable[is_movable]
+
+    def homes(self, top: str) -> str:
+        """The value of `HOMES` for a task that stands for this directory, as of the latest `refresh`."""
+        with self._lock:
+            if top not in self._homes:
+                self._homes[top] = homes_of(self._found, Path(top).resolve())
+            return self._homes[top]
 
     def _built(self, *, is_stable: bool, is_movable: bool) -> list[BundleFile]:
         contents = {
@@ -233,6 +247,7 @@ class Bundle:
                 self._overrides.watch({name: source_of(path) for name, path in self._found.items()})
                 self._sources = project_sources(self._found)
                 self.partial = partial_packages(self._found)
+                self._homes = {}
                 self._files, self._stable, self._state = [], {}, state
             self._overrides.check()
 
@@ -317,6 +332,21 @@ def outermost(modules: dict[str, Path]) -> dict[str, Path]:
     return {name: path for name, path in modules.items() if name.rpartition(".")[0] not in modules}
 
 
+def homes_of(modules: dict[str, Path], top: Path) -> str:
+    """The directories below `top` from which these modules were imported, for `HOMES`."""
+    homes = {}
+    for name, path in outermost(modules).items():
+        place = path.parent if path.name == "__init__.py" else path.with_suffix("")
+        parts = tuple(name.split("."))
+        # A program can load any file under any name.
+        if place.parts[-len(parts) :] != parts:
+            continue
+        directory = place.parents[len(parts) - 1].resolve()
+        if directory.is_relative_to(top):
+            homes[parts[0]] = directory.relative_to(top).as_posix()
+    return ":".join(f"{name}={home}" for name, home in sorted(homes.items()) if ":" not in home)
+
+
 def hashes_of(path: Path) -> dict[str, bytes]:
     """The hashes of the sources of a module or a package, by their paths in its directory."""
     sources = python_files(path.parent) if path.name == "__init__.py" else [path]
@@ -369,11 +399,12 @@ def launcher(modules: dict[str, Path], partial: dict[str, dict[str, bytes]], *, 
         status=CANNOT_START,
         modules=MODULES,
         project_path=PROJECT_PATH,
+        homes=HOMES,
         is_first=is_first,
         partial=partial,
         others={name: hashes for name, hashes in others.items() if name not in partial},
         code=embedded("main", is_stable=is_stable),
-        finder=embedded("complete_packages", is_stable=is_stable) if partial or others else "",
+        finder=embedded("complete_packages", is_stable=is_stable) if modules else "",
     ).encode()
 
 

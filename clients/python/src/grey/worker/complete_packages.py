@@ -15,14 +15,31 @@ class CompletePackages:
     """Imports a package from an installed copy, which has its data files and compiled modules.
 
     The archive of modules has only the sources. A copy with other sources is another version, and is not used.
+    `homes` has the task's directory for each name at the top of the archive that belongs among its files.
     """
 
-    def __init__(self, hashes: dict[str, dict[str, bytes]], archive: str) -> None:
+    def __init__(self, hashes: dict[str, dict[str, bytes]], archive: str, homes: dict[str, str]) -> None:
         self._hashes = hashes
         self._archive = archive
+        self._homes = homes
 
     def find_spec(self, name: str, path: Sequence[str] | None = None, _target: object = None) -> ModuleSpec | None:
-        """Find the installed copy of a package. Without one, the next finder takes the archive."""
+        """Find the installed copy of a package, or else the module in the archive."""
+        return self._installed(name, path) or self._archived(name, path)
+
+    def _archived(self, name: str, path: Sequence[str] | None) -> ModuleSpec | None:
+        """Give a module the `__file__` of its source, so that it finds the files beside it."""
+        if (home := self._homes.get(name.partition(".")[0])) is None:
+            return None
+        from importlib.machinery import PathFinder  # noqa: PLC0415 - most tasks do not need it
+
+        found = PathFinder.find_spec(name, path)
+        if found and found.origin and found.origin.startswith(f"{self._archive}/"):
+            found.origin = home + found.origin.removeprefix(self._archive).removesuffix("c")
+            return found
+        return None
+
+    def _installed(self, name: str, path: Sequence[str] | None) -> ModuleSpec | None:
         if name not in self._hashes:
             return None
         from importlib.machinery import PathFinder  # noqa: PLC0415 - most tasks do not need it

@@ -338,7 +338,7 @@ impl Landing {
         }
         if action != Action::Skip {
             write(&local, replaced.as_ref()).map_err(failed("write", &local))?;
-            state.note_landed(path, incoming);
+            state.note_landed(path, incoming, replaced.is_none());
         }
         Ok(())
     }
@@ -466,8 +466,7 @@ impl Landing {
         let is_taken = |kept: &mut PathBuf| {
             kept.join(side).join(path).symlink_metadata().is_ok_and(|facts| !facts.is_dir())
         };
-        if (state.turn.is_some() || state.respelled.contains(path)) && state.kept.take_if(is_taken).is_some()
-        {
+        if state.kept.take_if(is_taken).is_some() {
             state.has_several_kept = state.turn.is_none();
         }
         let kept = match &state.kept {

@@ -27,6 +27,8 @@ struct Version {
     content: PathContent,
     author: String,
     landed: SystemTime,
+    /// Whether only results of this series have written the file.
+    is_created: bool,
 }
 
 /// The part of a fetch that belongs to its series.
@@ -82,7 +84,8 @@ impl Landing {
         if state.history.is_none() {
             state.history = self.open_history();
         }
-        let is_returned = state.history.as_mut().is_some_and(|history| history.has(path, &content));
+        let is_returned = state.has_created(path, &content)
+            || state.history.as_mut().is_some_and(|history| history.has(path, &content));
         if !is_returned || state.originals.sent.get(path) != Some(&content) || is_being_written(&place) {
             return Ok(false);
         }
@@ -132,10 +135,19 @@ pub(super) fn is_being_written(path: &Path) -> bool {
 }
 
 impl State {
-    pub(super) fn note_landed(&mut self, path: &Path, content: &PathContent) {
+    /// Whether results of this series have created a file, and have given it this content.
+    fn has_created(&self, path: &Path, content: &PathContent) -> bool {
+        let latest = self.turn.as_ref().and_then(|turn| turn.series.latest.get(path));
+        latest.is_some_and(|version| version.is_created && version.content == *content)
+    }
+
+    /// `is_new` tells that nothing was at the path.
+    pub(super) fn note_landed(&mut self, path: &Path, content: &PathContent, is_new: bool) {
+        let is_created =
+            is_new || self.originals.sent.get(path).is_some_and(|sent| self.has_created(path, sent));
         if let Some(Turn { series, author, .. }) = &mut self.turn {
-            let version =
-                Version { content: content.clone(), author: author.clone(), landed: SystemTime::now() };
+            let landed = SystemTime::now();
+            let version = Version { content: content.clone(), author: author.clone(), landed, is_created };
             series.latest.insert(path.to_owned(), version);
         }
     }
