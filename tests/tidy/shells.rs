@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{files, is_test, root, sources};
 
 /// The only production files that start a process.
-const START_PROCESSES: [&str; 28] = [
+const START_PROCESSES: [&str; 29] = [
     // The operator's commands for machines, and Slurm's.
     "crates/hosting/grey-autoscale/src/command.rs",
     // The credential helper of the user's Docker.
