@@ -335,11 +335,12 @@ def outermost(modules: dict[str, Path]) -> dict[str, Path]:
 def homes_of(modules: dict[str, Path], top: Path) -> str:
     """The directories below `top` from which these modules were imported, for `HOMES`."""
     homes = {}
+    installed = installation()
     for name, path in outermost(modules).items():
         place = path.parent if path.name == "__init__.py" else path.with_suffix("")
         parts = tuple(name.split("."))
-        # A program can load any file under any name.
-        if place.parts[-len(parts) :] != parts:
+        # A program can load any file under any name, and a task has no copy of the project's `.venv`.
+        if place.parts[-len(parts) :] != parts or str(path).startswith(installed):
             continue
         directory = place.parents[len(parts) - 1].resolve()
         if directory.is_relative_to(top):
