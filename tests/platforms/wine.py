@@ -23,6 +23,8 @@ class GitRelay(socketserver.StreamRequestHandler):
 
     # Git reads the rest of the connection itself.
     rbufsize = 0
+    # Wine's directory with a symlink for each drive.
+    drives: Path
 
     def exactly(self, size: int) -> bytes:
         data = b""
@@ -35,9 +37,10 @@ class GitRelay(socketserver.StreamRequestHandler):
 
     def handle(self) -> None:
         directory, *words = (self.exactly(self.number()).decode("utf-16-le") for _ in range(self.number()))
-        directory = directory.removeprefix("\\\\?\\").removeprefix("Z:").replace("\\", "/")
+        path = PureWindowsPath(directory.removeprefix("\\\\?\\"))
+        place = self.drives.joinpath(path.drive.lower(), *path.parts[1:])
         command = ["git", *words]
-        with subprocess.Popen(command, cwd=directory, stdin=self.request, stdout=subprocess.PIPE, env={}) as git:
+        with subprocess.Popen(command, cwd=place, stdin=self.request, stdout=subprocess.PIPE, env={}) as git:
             while piece := git.stdout.read1(PIECE_BYTES):
                 self.wfile.write(struct.pack("<I", len(piece)) + piece)
         self.wfile.write(struct.pack("<IB", 0, git.returncode % 256))
@@ -54,6 +57,7 @@ def windows_user(home: Path, grey: Path, python: Path) -> Iterator[User]:
     user.says(f"{compiler} -municode {HERE}/git.c -lws2_32 -o programs/git.exe")
     user.install("grey", ["wine", programs / "grey.exe"])
     user.install("python", ["wine", python])
+    GitRelay.drives = home / "wine/dosdevices"
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), GitRelay) as relay:
         threading.Thread(target=relay.serve_forever, daemon=True).start()
         user.variables |= {
