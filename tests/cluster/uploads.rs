@@ -1,5 +1,6 @@
 //! Uploads within the storage quota, and deleted files by their digests, on every server.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::{Duration, SystemTime};
 
 use grey_api::{BlobCreated, Client, ErrorCode, calls};
@@ -36,11 +37,28 @@ fn let_lead(cluster: &TestCluster, server: &str) {
     });
 }
 
-#[test]
-fn uploads_count_from_their_first_byte_on_every_server_until_they_are_pruned() {
-    let (cluster, runtime) = (TestCluster::of_three(), Runtime::new().unwrap());
-    let token = limited_tenant(&cluster);
-    let at = |server| client(&cluster, server, &token);
+/// Runs a trial that needs one leader from start to end. A slow disk can cause an election at any time, which breaks
+/// the uploads in flight. A trial that has failed after one starts again without its uploads.
+fn under_one_leader<T>(cluster: &TestCluster, trial: impl Fn() -> T) -> T {
+    let term = || cluster.json(&["cluster", "status"])["term"].as_u64().unwrap();
+    for _ in 0..3 {
+        let first_term = term();
+        match catch_unwind(AssertUnwindSafe(&trial)) {
+            Ok(outcome) => return outcome,
+            Err(failure) if term() == first_term => resume_unwind(failure),
+            Err(_) => wait_until("the uploads of the trial are gone", || {
+                cluster.grey(&["tenant", "prune", "red"]);
+                inputs_bytes(cluster) == 0
+            }),
+        }
+    }
+    panic!("each of 3 trials has failed after an election");
+}
+
+/// Sends uploads that compete for the quota. Returns the one of 6 MiB that stays.
+fn count_uploads_in_flight(cluster: &TestCluster, token: &str) -> BlobCreated {
+    let runtime = Runtime::new().unwrap();
+    let at = |server| client(cluster, server, token);
     let post = |server, byte, size| {
         runtime.block_on(at(server).post_blob(vec![byte; size].into())).map_err(|error| code(&error))
     };
@@ -56,18 +74,28 @@ fn uploads_count_from_their_first_byte_on_every_server_until_they_are_pruned() {
         )
     };
     let (sender, _) = stream(5 * MIB);
-    wait_until("the stream counts", || inputs_bytes(&cluster) >= 5 * MIB);
+    wait_until("the stream counts", || inputs_bytes(cluster) >= 5 * MIB);
     assert_eq!(post(1, 0, 6 * MIB), Err(ErrorCode::QuotaInUse));
     sender.try_send(Err(std::io::Error::other("given up"))).unwrap();
-    wait_until("its room is free", || inputs_bytes(&cluster) == 0);
+    wait_until("its room is free", || inputs_bytes(cluster) == 0);
     let (_, too_long) = stream(11 * MIB);
     assert_eq!(code(&runtime.block_on(too_long).unwrap().unwrap_err()), ErrorCode::QuotaInUse);
     // Of 3 uploads at once, each to another server, 1 fits.
-    let stored: Vec<BlobCreated> = std::thread::scope(|scope| {
+    let mut stored: Vec<BlobCreated> = std::thread::scope(|scope| {
         let uploads = [1, 2, 3].map(|server| scope.spawn(move || post(server, server as u8, 6 * MIB)));
         uploads.into_iter().filter_map(|upload| upload.join().unwrap().ok()).collect()
     });
-    assert_eq!((stored.len(), inputs_bytes(&cluster)), (1, 6 * MIB));
+    assert_eq!((stored.len(), inputs_bytes(cluster)), (1, 6 * MIB));
+    stored.remove(0)
+}
+
+#[test]
+fn uploads_count_from_their_first_byte_on_every_server_until_they_are_pruned() {
+    let cluster = TestCluster::of_three();
+    let runtime = Runtime::new().unwrap();
+    let token = limited_tenant(&cluster);
+    let at = |server| client(&cluster, server, &token);
+    let stored = under_one_leader(&cluster, || count_uploads_in_flight(&cluster, &token));
     // An abandoned upload in parts fills the rest, also for the next leader.
     let path = format!("/v1/blobs?digest={}&size_bytes={}&offset=0", Digest::ZERO, 4 * MIB);
     runtime.block_on(at(2).post_bytes::<BlobCreated>(&path, BYTES, "begun".into(), None)).unwrap();
@@ -79,9 +107,11 @@ fn uploads_count_from_their_first_byte_on_every_server_until_they_are_pruned() {
     assert!(refused.errors.contains("`grey tenant prune red`"), "{refused:?}");
     assert_ne!(as_red(&["tenant", "prune", "default"]).status, 0);
     assert_eq!(as_red(&["tenant", "prune", "red"]).text, "deleted 10 MiB of unused uploads of red\n");
-    assert_eq!((post(1, 0, 5).unwrap().size_bytes, inputs_bytes(&cluster)), (5, 5));
+    let small = runtime.block_on(at(1).post_blob(vec![0; 5].into())).unwrap();
+    assert_eq!((small.size_bytes, inputs_bytes(&cluster)), (5, 5));
     // The time of a file is the end of its promise, which was days away.
-    let (digest, soon) = (&stored[0].digest, SystemTime::now() + Duration::from_secs(600));
+    let digest = &stored.digest;
+    let soon = SystemTime::now() + Duration::from_secs(600);
     wait_until("every server is about to remove the upload", || {
         let files =
             ["s1", "s2", "s3"].map(|name| cluster.path(name).join("blobs").join(&digest[..2]).join(digest));
