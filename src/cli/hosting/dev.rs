@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use grey_api::{Client, ClientError, calls};
-use grey_client::Reporter;
 use grey_client::connection::session::Target;
 use grey_client::error::Error;
 use grey_client::system::{block_on, is_locked};
+use grey_client::{Progress, Reporter};
 use grey_disk::StoreError;
 use grey_exec::Submitters;
 use grey_hosting::{LocalOptions, Ready, run_local};
@@ -21,6 +21,8 @@ use crate::cli::output::Output;
 
 /// How long `grey down` waits for the process to end.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for a process that has agreed to end. It removes its copies of inputs, which takes minutes on a slow disk.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Arguments of `grey dev`.
 #[derive(clap::Args)]
@@ -123,16 +125,22 @@ pub fn down(target: &Target, output: &Output) -> Result<u8, Error> {
         let begun = Instant::now();
         let asked = client.call(calls::shut_down_cluster());
         // Without an answer the process may already be ending, stopped by another command. The loop below finds out.
-        if let Ok(Err(error @ ClientError::Refused(_))) = tokio::time::timeout(END_TIMEOUT, asked).await {
-            return Err(error.into());
-        }
-        // The process releases the directory last, so wait for that.
-        while Path::new(&format!("/proc/{}/fd", status.process_id)).exists() && is_locked(&directory) {
-            if begun.elapsed() > END_TIMEOUT {
-                return Err(Error::failed(format!("process {} does not stop", status.process_id)));
+        let timeout = match tokio::time::timeout(END_TIMEOUT, asked).await {
+            Ok(Err(error @ ClientError::Refused(_))) => return Err(error.into()),
+            Ok(Ok(_)) => CLEANUP_TIMEOUT,
+            Ok(Err(_)) | Err(_) => END_TIMEOUT,
+        };
+        let ending = async {
+            // The process releases the directory last, so wait for that.
+            while Path::new(&format!("/proc/{}/fd", status.process_id)).exists() && is_locked(&directory) {
+                if begun.elapsed() > timeout {
+                    return Err(Error::failed(format!("process {} does not stop", status.process_id)));
+                }
+                tokio::time::sleep(Duration::from_millis(10)).await;
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+            Ok(())
+        };
+        output.during("stopping the local cluster", ending).await?;
         output.note(&format!("stopped the local cluster in {}; its data stays", directory.display()));
         if status.jobs_live > 0 {
             output.note(&format!(
