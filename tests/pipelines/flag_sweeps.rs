@@ -42,6 +42,28 @@ fn sweep_prints_its_table_and_keeps_the_files_of_each_row_out_of_git() {
 }
 
 #[test]
+fn attach_fetches_a_detached_sweep_into_its_directory() {
+    let author = author();
+    author.says(0, &sweep("--detach --each rate=5,2 --each seed=1"), "grey attach j1");
+    author.prints(
+        "cd sub; grey attach > /dev/null; ls ../grey-results/train",
+        "rate=2,seed=1\nrate=5,seed=1\n",
+    );
+}
+
+#[test]
+fn rows_stay_together_only_while_the_variables_of_the_shell_are_the_same() {
+    let author = author();
+    let rows_after = |variables: &str, rate: u32| {
+        let command = sweep(&format!("--each rate={rate} --each seed=1"));
+        format!("{variables} {command} > /dev/null; ls grey-results/train")
+    };
+    author.prints(&rows_after("OMP_NUM_THREADS=1", 2), "rate=2,seed=1\n");
+    author.prints(&rows_after("OMP_NUM_THREADS=1 PATH=$PATH:/opt", 3), "rate=2,seed=1\nrate=3,seed=1\n");
+    author.prints(&rows_after("OMP_NUM_THREADS=2", 5), "rate=5,seed=1\n");
+}
+
+#[test]
 fn later_command_gets_the_results_of_a_sweep_only_if_its_code_mentions_them() {
     let author = author();
     author.exits(0, &sweep("--each rate=5 --each seed=1"));

@@ -1,6 +1,6 @@
 //! The layout of a job's results. The job remembers it in labels, so every fetch gives the same files in the same places.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use grey_api::TaskRequest;
@@ -8,6 +8,7 @@ use grey_proof::Digest;
 use grey_request::LAYOUT_LABELS;
 use grey_request::limits::NAME_BYTES;
 use grey_taskfile::Prepared;
+use grey_taskfile::variables::{Meaning, meaning};
 
 const BY_STAGE: &str = "by-stage";
 const BY_TASK: &str = "by-task";
@@ -82,8 +83,29 @@ fn is_part_of_array_or_pipeline(task: &TaskRequest) -> bool {
         || !task.after_any.is_empty()
 }
 
-/// The labels of a job that is about to be submitted.
-pub fn labels(prepared: &Prepared, is_map: bool) -> Vec<(String, String)> {
+/// Adds the values that a stage has got from the shell to its signature. `PATH` and `HOME` differ between two terminals
+/// that compute the same.
+fn with_variables(
+    signature: Digest,
+    stage: &str,
+    prepared: &Prepared,
+    of_shell: &BTreeSet<String>,
+) -> Digest {
+    let mut values = BTreeSet::new();
+    for task in prepared.request.tasks.iter().filter(|task| task.name.as_deref().unwrap_or_default() == stage)
+    {
+        values.extend(
+            task.env.iter().filter(|(name, _)| of_shell.contains(*name) && meaning(name) != Meaning::Place),
+        );
+    }
+    if values.is_empty() {
+        return signature;
+    }
+    Digest::of(serde_json::json!([signature.to_string(), values]).to_string().as_bytes())
+}
+
+/// The labels of a job that is about to be submitted. `of_shell` has the variables that Grey has passed on by itself.
+pub fn labels(prepared: &Prepared, of_shell: &BTreeSet<String>, is_map: bool) -> Vec<(String, String)> {
     let [layout_label, grids_label] = LAYOUT_LABELS.map(str::to_owned);
     if is_map {
         return vec![(layout_label, TOGETHER.to_owned())];
@@ -107,6 +129,7 @@ pub fn labels(prepared: &Prepared, is_map: bool) -> Vec<(String, String)> {
     }
     let mut words = Vec::new();
     for (stage, signature) in &prepared.grids {
+        let signature = signature.map(|digest| with_variables(digest, stage, prepared, of_shell));
         let signature = signature.map(|digest| digest.to_string()).unwrap_or_default();
         words.push(format!("{}{signature:.10}", key_of_stage(stage)));
     }

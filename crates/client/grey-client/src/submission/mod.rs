@@ -71,7 +71,7 @@ impl<'a> Submission<'a> {
         origin: Origin,
     ) -> Result<Submission<'a>, Error> {
         let environments = Environments::of(&prepared, reading)?;
-        let layout_labels = layout::labels(&prepared, origin == Origin::Map);
+        let layout_labels = layout::labels(&prepared, &shell_variables, origin == Origin::Map);
         let task_file = prepared.file.as_deref().map(layout::key_of_task_file);
         // The job of `grey map` has items that no document has, and a program adds to its own.
         let is_described = !matches!(origin, Origin::Map | Origin::Call);

@@ -1,8 +1,8 @@
 //! `grey attach`: follows a task that an earlier command has submitted.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use grey_api::calls;
+use grey_api::{Client, JobStatus, calls};
 use grey_client::Reporter;
 use grey_client::connection::names::{Names, Purpose, Selection, kind_of_id};
 use grey_client::connection::session::{Target, connect};
@@ -48,7 +48,7 @@ pub struct AttachArguments {
 enum Subject {
     Task(String),
     /// One with several tasks, or with a layout for its results.
-    Job(String),
+    Job(Box<JobStatus>),
 }
 
 async fn subject(names: Names<'_>, name: Option<&str>) -> Result<Subject, Error> {
@@ -61,7 +61,34 @@ async fn subject(names: Names<'_>, name: Option<&str>) -> Result<Subject, Error>
     }
     let job = names.client.call(calls::get_job(&selection.job)).await?;
     let is_plain = job.tasks == 1 && Remembered::of(&job.labels).layout == Layout::ByTask;
-    Ok(if is_plain { Subject::Task(job.first_task) } else { Subject::Job(job.id) })
+    Ok(if is_plain { Subject::Task(job.first_task) } else { Subject::Job(Box::new(job)) })
+}
+
+async fn attach_job(
+    client: &Client,
+    job: &JobStatus,
+    named: Option<&Path>,
+    output: &Output,
+) -> Result<u8, Error> {
+    let id = &job.id;
+    // A sweep has recorded its directory.
+    let record = if named.is_none() { Record::of(client, id, &job.first_task).await.ok() } else { None };
+    let results = match &record {
+        Some(record) => record.read()?.results,
+        None => destination(named).await?,
+    };
+    if results.is_none() {
+        output.note(&format!("the files of {id} stay on the cluster, unless --results names a directory"));
+    }
+    let selection = Selection::whole(id).with_reruns(client).await?;
+    let exit_status = match follow_selection(client, &selection, &Route::of_results(), output).await? {
+        0 => wait_and_fetch(client, id, results.as_ref(), output).await?,
+        interrupted => interrupted,
+    };
+    if let Some(record) = record.filter(|_| exit_status == 0) {
+        record.remove();
+    }
+    Ok(exit_status)
 }
 
 pub fn attach(arguments: &AttachArguments, target: &Target, output: &Output) -> Result<u8, Error> {
@@ -70,19 +97,7 @@ pub fn attach(arguments: &AttachArguments, target: &Target, output: &Output) -> 
         let names = Names { client, target, reporter: output };
         let task = match subject(names, arguments.task.as_deref()).await? {
             Subject::Task(task) => task,
-            Subject::Job(job) => {
-                let results = destination(arguments.results.as_deref()).await?;
-                if results.is_none() {
-                    output.note(&format!(
-                        "the files of {job} stay on the cluster, unless --results names a directory"
-                    ));
-                }
-                let selection = Selection::whole(&job).with_reruns(client).await?;
-                return match follow_selection(client, &selection, &Route::of_results(), output).await? {
-                    0 => wait_and_fetch(client, &job, results.as_ref(), output).await,
-                    interrupted => Ok(interrupted),
-                };
-            }
+            Subject::Job(job) => return attach_job(client, &job, arguments.results.as_deref(), output).await,
         };
         let status = client.call(calls::get_task(&task)).await?;
         let has_terminal = is_wrapped(&status.command) && !status.ended();

@@ -14,6 +14,7 @@ use grey_client::results::destination::{Destination, with_way_to_results};
 use grey_client::results::fetch::Fetch;
 use grey_client::results::landing::create_sweep_directory;
 use grey_client::results::layout::Layout;
+use grey_client::run::record::{Wishes, remember};
 use grey_client::submission::dry_run::stages;
 use grey_client::submission::prepare::Mode;
 use grey_client::submission::{Origin, Submission};
@@ -87,13 +88,13 @@ pub(super) fn run(
         if arguments.results.is_none() {
             create_sweep_directory(&place)?;
         }
+        let wishes = Wishes { results: Some(results.clone()), ..Wishes::default() };
+        let remembering = remember(client, &created, &wishes, arguments.detach, output);
+        let Some(record) = stops.during(remembering, output).await else { return Ok(INTERRUPTED) };
         // A signal during the submission has promised a cancel.
         if arguments.detach && !is_stopping() {
             output.result(&created, || format!("{job}\n"))?;
-            output.note(&format!(
-                "next: grey job wait {job} --results {}; grey job compare {job}",
-                place.display()
-            ));
+            output.note(&format!("next: grey attach {job}; grey job compare {job}"));
             return Ok(0);
         }
         let status = tokio::select! {
@@ -107,6 +108,9 @@ pub(super) fn run(
         let ending = async {
             report_cache(client, &status, output).await;
             fetch(client, &status, &results, reading.rehashes(), output).await?;
+            if let Some(record) = &record {
+                record.remove();
+            }
             let exit_status = conclude(client, &status, output).await?;
             if exit_status != 0 {
                 advise_job(client, job, &sent.request.tasks, Path::new("."), output).await;
