@@ -60,8 +60,7 @@ fn colleague_without_the_files_gets_the_authors_cache_hit_and_results_leave_the_
         "git clone -q . ../clone; cd ../clone; grey submit job.toml --dry-run",
         "count  1       0",
     );
-    // Neither an edit of the copy nor another ignored file beside it reaches a task unasked.
-    author.says(0, "echo 4 >> data/raw/a.csv; grey submit job.toml --dry-run", "count  1       0");
+    // An ignored file beside the copy does not reach a task unasked.
     author.says(3, "echo x > data/other.csv; grey submit job.toml", "data/other.csv");
     author.prints(
         "rm data/other.csv; grey run sh -c 'wc -l < data/raw/a.csv; rm -r data'; ls data/raw",
@@ -73,6 +72,27 @@ fn colleague_without_the_files_gets_the_authors_cache_hit_and_results_leave_the_
     );
     author.prints("mkdir data/out; grey run sh -c 'echo a > data/out/a'; cat data/out/a", "a\n");
     author.prints("cd ../clone; grey data get > /dev/null; ls data/raw", "a.csv\nb.csv\n");
+}
+
+#[test]
+fn copy_that_differs_from_the_data_set_of_the_project_is_refused_until_it_is_settled() {
+    let author = author_with_data();
+    let count = "grey run sh -c 'wc -l < data/raw/a.csv'";
+    author.prints(&format!("mkdir data/raw/__pycache__; touch data/raw/.DS_Store; {count}"), "3\n");
+    author.says(
+        125,
+        &format!("rm -r data/raw/__pycache__ data/raw/.DS_Store; echo 4 >> data/raw/a.csv; {count}"),
+        "data/raw differs from rows@1",
+    );
+    author.says(3, "grey submit job.toml", "`grey data add rows data/raw`");
+    author.prints(&format!("grey data add rows data/raw; {count}"), "rows@2\n4\n");
+    author.says(
+        125,
+        &format!("sed -i 's/\"rows\"/\"rows@1\"/' grey-project.toml; {count}"),
+        "data/raw has rows@2 instead of rows@1",
+    );
+    author.prints(&format!("echo /data/ > .greyignore; {count}"), "3\n");
+    author.prints(&format!("rm .greyignore; grey data get > /dev/null; {count}"), "3\n");
 }
 
 #[test]

@@ -81,6 +81,7 @@ impl Inputs {
 pub struct DataCopy {
     path: PathBuf,
     local: Local,
+    allows_litter: bool,
 }
 
 impl DataCopy {
@@ -89,7 +90,13 @@ impl DataCopy {
         DataCopy {
             path: path.to_owned(),
             local: Local::new(LocalSettings { digest_cache, ..LocalSettings::default() }),
+            allows_litter: false,
         }
+    }
+
+    /// Lets it have a version although tools have left caches and litter in it. Nothing may replace such a copy.
+    pub fn allowing_litter(self) -> DataCopy {
+        DataCopy { allows_litter: true, ..self }
     }
 
     /// Whether nothing is there, or a directory without files, as in a fresh clone.
@@ -105,15 +112,21 @@ impl DataCopy {
         Ok(!has_files)
     }
 
-    /// Whether it has one of these digests. A symlink may count as itself or as its target, and placeholders may be extra.
+    /// Whether it has one of these digests.
     pub fn is_one_of(&self, digests: &[&str]) -> Result<bool, Error> {
+        Ok(self.digest_among(digests)?.is_some())
+    }
+
+    /// The one of these digests that it has. A symlink may count as itself or as its target, and placeholders may be extra.
+    pub fn digest_among<'a>(&self, digests: &[&'a str]) -> Result<Option<&'a str>, Error> {
+        let find = |own: String| digests.iter().copied().find(|digest| *digest == own);
         let facts = self.path.metadata().map_err(|error| unreadable(&self.path, &error))?;
         if facts.is_file() {
             let digest = blob_of(&self.path, &facts, &self.local.digest_cache)?.digest;
-            return Ok(digests.contains(&digest.to_string().as_str()));
+            return Ok(find(digest.to_string()));
         }
         if !facts.is_dir() {
-            return Ok(false);
+            return Ok(None);
         }
         let mut readings = Vec::new();
         for purpose in [Purpose::Input, Purpose::Results] {
@@ -122,13 +135,17 @@ impl DataCopy {
                 readings.push(without(&self.path, purpose, &PLACEHOLDERS));
             }
         }
-        for reading in readings {
-            let digest = scan(&reading, Path::new(""), &self.local, &mut |_, _| {})?.merkle.finish().digest;
-            if digests.contains(&digest.to_string().as_str()) {
-                return Ok(true);
+        let litter_choices: &[bool] = if self.allows_litter { &[true, false] } else { &[false] };
+        for mut reading in readings {
+            for lacks_litter in litter_choices {
+                reading.part.lacks_litter = *lacks_litter;
+                let scanned = scan(&reading, Path::new(""), &self.local, &mut |_, _| {})?;
+                if let Some(found) = find(scanned.merkle.finish().digest.to_string()) {
+                    return Ok(Some(found));
+                }
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Compares a directory with the entries of a version.

@@ -1,6 +1,6 @@
 //! The part of a project that one task gets.
 
-use grey_files::{Entry, Found};
+use grey_files::{Entry, Found, has_needless_name};
 use grey_io::pattern::{Hidden, Pattern};
 
 /// Patterns of paths from the top of a project. A directory stands for everything in it. The default has all paths.
@@ -15,6 +15,8 @@ pub struct ProjectPart {
     pub task_file: Option<String>,
     /// The paths at which the task gets data sets instead.
     pub replaced: Vec<String>,
+    /// Whether it lacks caches and the litter of editors and systems.
+    pub lacks_litter: bool,
 }
 
 /// The directories above a path, and the path itself.
@@ -49,7 +51,9 @@ impl ProjectPart {
             |only: &Vec<Pattern>| only.iter().any(|pattern| ProjectPart::selects(pattern, path));
         let is_named = || self.only.iter().flatten().any(|pattern| pattern.names(path));
         let is_left_out = self.is_output(path, is_directory) || self.task_file.as_deref() == Some(path);
-        !self.is_replaced(path, is_directory)
+        let is_litter = self.lacks_litter && has_needless_name(path.as_bytes());
+        !is_litter
+            && !self.is_replaced(path, is_directory)
             && self.only.as_ref().is_none_or(is_selected)
             && (!is_left_out || is_named())
     }

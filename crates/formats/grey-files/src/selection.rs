@@ -46,7 +46,8 @@ const NEEDLESS: &[&str] = &[
 ];
 const NEEDLESS_ENDINGS: [&str; 4] = [".pyc", ".egg-info", ".swp", "~"];
 
-pub(crate) fn has_needless_name(path: &[u8]) -> bool {
+/// Whether a path is, or is inside of, a cache, an environment or the litter of an editor or a system.
+pub fn has_needless_name(path: &[u8]) -> bool {
     names(path).any(|name| {
         NEEDLESS.iter().any(|needless| needless.as_bytes() == name)
             || NEEDLESS_ENDINGS.iter().any(|ending| name.ends_with(ending.as_bytes()))

@@ -9,13 +9,13 @@ use grey_inputs::{DataCopy, PLACEHOLDERS, STAGING};
 use grey_request::DataName;
 use serde::Serialize;
 
-use super::name_of;
+use super::{copy_at, name_of};
 use crate::connection::retry::BROKEN_RETRIES;
 use crate::error::{Error, UNREACHABLE};
 use crate::files::object_storage::must_be_local;
 use crate::results::landing::Landing;
 use crate::results::output_directory::unpack;
-use crate::system::{cache_directory, plain_path};
+use crate::system::plain_path;
 use crate::{Progress, Reporter};
 
 /// A copy of a version on this machine.
@@ -84,7 +84,7 @@ pub async fn fetch(
     let staging = staging_for(&path);
     // An interrupted fetch leaves it behind.
     remove(&staging)?;
-    let copy = DataCopy::new(&path, cache_directory().map(|cache| cache.join("digests")));
+    let copy = copy_at(&path);
     let is_current = reporter.during_blocking("reading your copy", || {
         Ok::<_, Error>(!copy.is_missing()? && copy.is_one_of(&[&version.digest])?)
     })?;

@@ -2,12 +2,13 @@
 
 mod fetch;
 mod of_job;
+pub(crate) mod own_copy;
 
 use std::path::Path;
 
 pub use fetch::{Fetched, fetch};
 use grey_api::{Client, DataAdded, DataRequest, DataVersion, calls};
-use grey_inputs::DataFiles;
+use grey_inputs::{DataCopy, DataFiles};
 pub use grey_request::DataName;
 pub use of_job::{Resolved, data_line, describe, resolve};
 
@@ -15,6 +16,7 @@ use crate::error::Error;
 use crate::files::local_inputs::Reading;
 use crate::files::object_storage::must_be_local;
 use crate::files::upload;
+use crate::system::cache_directory;
 use crate::units::shown_size;
 use crate::{Progress, Reporter};
 
@@ -26,6 +28,11 @@ pub fn name_of(version: &DataVersion) -> String {
 /// The number and the size of a version's files.
 pub fn size_of(version: &DataVersion) -> String {
     format!("{} file(s) with {}", version.directory.files, shown_size(version.directory.size_bytes))
+}
+
+/// The copy of a data set at a path of this machine.
+fn copy_at(path: &Path) -> DataCopy {
+    DataCopy::new(path, cache_directory().map(|cache| cache.join("digests")))
 }
 
 /// Stores a directory or a file of this machine as the next version of a data set. It uploads only what the cluster lacks.

@@ -154,7 +154,8 @@ impl<'a> Submission<'a> {
         let client = connect(target, reporter).await?;
         client.act_for(request.tenant.as_deref());
         earlier_stages::find(&mut request, task_file.as_deref(), &client, reporter).await?;
-        let data = data::resolve(&data, &mut request, &client, reporter).await?;
+        let resolved = data::resolve(&data, &mut request, &client, reporter).await?;
+        data::own_copy::must_match(&data, &resolved, request.tenant.as_deref(), &client, reporter).await?;
         upload::send(&inputs, &client, reporter).await?;
         let built = environments.provide(&mut request, build, target, &client, reporter).await?;
         let mut gaps = evidence::record(&mut request, &inputs, &built, reporter);
@@ -167,7 +168,7 @@ impl<'a> Submission<'a> {
         }
         // Retries would wait for room in the quota.
         let client = if request.within_quota { client.with_retries(None) } else { client };
-        Ok(Sent { client, request, built, data, shell_variables, inputs, target, reporter })
+        Ok(Sent { client, request, built, data: resolved, shell_variables, inputs, target, reporter })
     }
 }
 

@@ -107,7 +107,7 @@ pub(super) fn stand_in(prepared: &mut Prepared, chain: &Chain, findings: &mut Fi
     let signed = signed_inputs(chain, &prepared.data);
     let mut names_at: BTreeMap<(String, &str), Vec<&DataName>> = BTreeMap::new();
     let mut chosen: BTreeMap<&DataName, (&Input, BTreeSet<PathBuf>)> = BTreeMap::new();
-    for DataInput { task, name, place, local } in &prepared.data {
+    for DataInput { task, name, place, local, .. } in &prepared.data {
         let Some(task) = prepared.request.tasks.get_mut(*task) else { continue };
         let task_name = task.name.clone().unwrap_or_default();
         // Tasks of one name can have different data sets at one path. They then follow the order of the file.

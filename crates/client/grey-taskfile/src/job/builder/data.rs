@@ -22,6 +22,8 @@ pub struct DataInput {
     pub place: String,
     /// The path at which this machine has its copy, if it has one.
     pub local: PathBuf,
+    /// The root of the project that gives it to its tasks, if one does.
+    pub project: Option<PathBuf>,
 }
 
 /// A data set with its path in the working directory.
@@ -103,17 +105,19 @@ impl Builder<'_> {
         if data.is_empty() {
             return;
         }
-        let project = self.prepared.inputs.project_of(task).map(|(project, _)| project);
+        let sent = self.prepared.inputs.project_of(task).map(|(project, _)| project);
         let of_defaults = self.project_defaults.filter(|defaults| defaults.has_file());
         for (name, place) in data {
-            let top = match (&project, of_defaults) {
-                (Some(project), _) => project.clone(),
+            let top = match (&sent, of_defaults) {
+                (Some(sent), _) => sent.clone(),
                 (None, Some(defaults)) if defaults.data().contains_key(&place) => defaults.root().to_owned(),
                 (None, _) => self.directory.to_owned(),
             };
             self.prepared.inputs.preview_data(&place, format!("{DATA_PREFIX}{name}"));
             let local = top.join(&place);
-            self.prepared.data.push(DataInput { task: self.positions.len(), name, place, local });
+            let giver = of_defaults.filter(|defaults| defaults.data().get(&place) == Some(&name));
+            let project = giver.map(|defaults| defaults.root().to_owned());
+            self.prepared.data.push(DataInput { task: self.positions.len(), name, place, local, project });
         }
     }
 }
