@@ -107,9 +107,10 @@ pub fn run(arguments: &RunArguments, target: &Target, output: &Output) -> Result
         let created = created.map_err(|error| with_options(with_way_around_input(error, is_offered)))?;
         let client = &sent.client;
         let task = &created.first_task;
-        output.notify(NoticeKind::Summary, &format!("task {task} (job {})", created.job));
         let remembering = remember(client, &created, wishes, arguments.detach, output);
         let Some(record) = stops.during(remembering, output).await else { return Ok(INTERRUPTED) };
+        // Once a user sees this line, Ctrl-C goes to the task, and `grey attach` finds its record.
+        output.notify(NoticeKind::Summary, &format!("task {task} (job {})", created.job));
         // A signal during the submission has promised a cancel.
         if arguments.detach && !is_stopping() {
             output

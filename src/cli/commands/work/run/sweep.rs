@@ -84,13 +84,13 @@ pub(super) fn run(
         let created = created.map_err(with_options)?;
         let client = &sent.client;
         let job = &created.job;
-        output.note(&format!("{job}: {} task(s) from {} on", created.tasks, created.first_task));
         if arguments.results.is_none() {
             create_sweep_directory(&place)?;
         }
         let wishes = Wishes { results: Some(results.clone()), ..Wishes::default() };
         let remembering = remember(client, &created, &wishes, arguments.detach, output);
         let Some(record) = stops.during(remembering, output).await else { return Ok(INTERRUPTED) };
+        output.note(&format!("{job}: {} task(s) from {} on", created.tasks, created.first_task));
         // A signal during the submission has promised a cancel.
         if arguments.detach && !is_stopping() {
             output.result(&created, || format!("{job}\n"))?;
