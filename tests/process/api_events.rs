@@ -76,7 +76,8 @@ fn event_stream_resumes_after_any_event_also_after_restart() {
         while !listening.is_finished() {
             home.ok(&["run", "--", "true"]);
         }
-        listening.join().unwrap().remove(0)
+        // The stream can begin in the middle of an earlier job.
+        listening.join().unwrap().pop().unwrap()
     });
     let job = first.data["job"].as_str().unwrap().to_owned();
     // When: it reconnects later.
