@@ -85,7 +85,9 @@ async fn attach_job(
         0 => wait_and_fetch(client, id, results.as_ref(), output).await?,
         interrupted => interrupted,
     };
-    if let Some(record) = record.filter(|_| exit_status == 0) {
+    if exit_status == 0
+        && let Some(record) = record
+    {
         record.remove();
     }
     Ok(exit_status)
