@@ -93,6 +93,7 @@ fn copy_that_differs_from_the_data_set_of_the_project_is_refused_until_it_is_set
     );
     author.prints(&format!("echo /data/ > .greyignore; {count}"), "3\n");
     author.prints(&format!("rm .greyignore; grey data get > /dev/null; {count}"), "3\n");
+    author.prints(&format!("rm data/raw/*; touch data/raw/.DS_Store; {count}"), "3\n");
 }
 
 #[test]

@@ -105,7 +105,9 @@ impl DataCopy {
             return Ok(self.path.symlink_metadata().is_err());
         }
         let mut has_files = false;
-        self.local.walk(&without(&self.path, Purpose::Results, &PLACEHOLDERS), |entry| {
+        let mut reading = without(&self.path, Purpose::Results, &PLACEHOLDERS);
+        reading.part.lacks_litter = self.allows_litter;
+        self.local.walk(&reading, |entry| {
             has_files |= !matches!(entry.found, Found::Directory);
             Ok(())
         })?;
