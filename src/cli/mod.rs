@@ -88,7 +88,7 @@ pub fn main() -> ExitCode {
             if let Some((hint, context)) = error.hint.as_mut().zip(context) {
                 *hint = hint.replace("`grey login`", &format!("`grey login {context}`"));
             }
-            let error = field_options::explain(error, &Arguments::command(), &words);
+            let error = field_options::explain(error, Arguments::command(), &words);
             output.complain(&error);
             ExitCode::from(error.exit_status)
         }
@@ -99,7 +99,7 @@ pub fn main() -> ExitCode {
 fn parse(words: &[OsString]) -> Result<Arguments, clap::Error> {
     Arguments::try_parse_from(words).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            help::with_help(Arguments::command()).try_get_matches_from(words).err().unwrap_or(error)
+            help::with_help(Arguments::definition()).try_get_matches_from(words).err().unwrap_or(error)
         }
         _ => error,
     })
@@ -124,7 +124,7 @@ fn parse_short_form(mut error: clap::Error) -> Result<Arguments, clap::Error> {
         _ => return Err(with_argument_advice(error)),
     };
     let given: Vec<OsString> = std::env::args_os().collect();
-    if let Some(long) = short_forms::expanded(&Arguments::command(), &given, &unknown) {
+    if let Some(long) = short_forms::expanded(&Arguments::definition(), &given, &unknown) {
         return parse(&long);
     }
     if let Some(advice) = short_forms::advice(&unknown, &given) {
@@ -142,7 +142,7 @@ fn with_argument_advice(mut error: clap::Error) -> clap::Error {
         _ => return error,
     };
     let given: Vec<OsString> = std::env::args_os().collect();
-    if let Some(advice) = short_forms::argument_advice(&Arguments::command(), &given, &unknown) {
+    if let Some(advice) = short_forms::argument_advice(&Arguments::definition(), &given, &unknown) {
         // Both name an option of similar spelling, which does something else.
         error.remove(ContextKind::SuggestedArg);
         error.remove(ContextKind::Usage);
@@ -156,7 +156,7 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, Error> {
     let target = || global.renewed_target(output);
     let local = || global.local();
     match command {
-        Command::Run(run) | Command::Shell(run) => {
+        Command::Run(run) | Command::Shell(run::ShellArguments { run }) => {
             run::run(&run, &target().map_err(Error::in_run)?, output).map_err(Error::in_run)
         }
         Command::Attach(attach) => {
@@ -229,11 +229,11 @@ fn dispatch(arguments: Arguments, output: &Output) -> Result<u8, Error> {
             Ok(0)
         }
         Command::Completions { shell } => {
-            output.bytes(&completions::script(shell, Arguments::command()))?;
+            output.bytes(&completions::script(shell, Arguments::definition()))?;
             Ok(0)
         }
         Command::Complete { what: completions::Live::Next, words } => {
-            let next = command_line::next(&Arguments::command(), &words);
+            let next = command_line::next(&Arguments::definition(), &words);
             let Some(what) = next.names else { return Ok(0) };
             let options = std::iter::once("grey".into()).chain(next.cluster).chain(["schema".into()]);
             let Ok(Arguments { global, .. }) = Arguments::try_parse_from(options) else { return Ok(0) };

@@ -14,6 +14,7 @@ use crate::cli::output::Output;
 
 /// Subcommands of `grey config`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum ConfigCommand {
     /// Check the configuration of a server or a worker, and print all problems; exits with 1 if there are any
     Check {

@@ -2,7 +2,8 @@
 
 use std::ffi::OsString;
 
-use clap::{Parser, Subcommand};
+use clap::builder::Resettable;
+use clap::{CommandFactory, Parser, Subcommand};
 
 use super::completions;
 use crate::cli::commands::access::{context, login, ui, user};
@@ -47,13 +48,40 @@ pub struct Arguments {
     pub command: Command,
 }
 
+impl Arguments {
+    /// All commands with their arguments. `Arguments::command` leaves out the arguments until the parser reaches their
+    /// command, because defining all of them is most of the time that the program needs to start.
+    pub fn definition() -> clap::Command {
+        let outline = Arguments::command();
+        let mut whole = outline.clone();
+        whole.build();
+        restore_texts(&mut whole, &outline);
+        whole
+    }
+}
+
+/// When clap adds deferred arguments, the texts of their struct replace those of the command.
+fn restore_texts(command: &mut clap::Command, outline: &clap::Command) {
+    let about = Resettable::from(outline.get_about().cloned());
+    let long_about = Resettable::from(outline.get_long_about().cloned());
+    *command = std::mem::take(command).about(about).long_about(long_about);
+    if let Some(examples) = outline.get_after_help() {
+        *command = std::mem::take(command).after_help(examples.clone());
+    }
+    for below in command.get_subcommands_mut() {
+        if let Some(outline) = outline.find_subcommand(below.get_name()) {
+            restore_texts(below, outline);
+        }
+    }
+}
+
 #[derive(Subcommand)]
+#[command(defer = true)]
 pub enum Command {
     /// Run a command as a task and wait for it
     Run(Box<run::RunArguments>),
     /// Open a shell in a new task, and fetch the changed files when you leave
-    #[command(after_help = run::SHELL_EXAMPLES, mut_args = run::for_shell)]
-    Shell(Box<run::RunArguments>),
+    Shell(run::ShellArguments),
     /// Follow a task again, and fetch its files
     Attach(run::AttachArguments),
     /// Set up this directory as a project, so that tasks get its files and packages
@@ -187,6 +215,17 @@ mod tests {
 
     #[test]
     fn the_arguments_are_well_formed() {
-        <Arguments as clap::CommandFactory>::command().debug_assert();
+        Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn definition_has_the_arguments_and_the_description_of_a_deferred_command() {
+        let outline = Arguments::command();
+        assert_eq!(outline.find_subcommand("run").unwrap().get_arguments().count(), 0);
+
+        let whole = Arguments::definition();
+        let run = whole.find_subcommand("run").unwrap();
+        assert!(run.get_arguments().any(|argument| argument.get_long() == Some("timeout")));
+        assert_eq!(run.get_about().unwrap().to_string(), "Run a command as a task and wait for it");
     }
 }

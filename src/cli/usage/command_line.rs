@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn next_word_is_name_of_expected_kind() {
-        let command = <crate::cli::usage::arguments::Arguments as clap::CommandFactory>::command();
+        let command = crate::cli::usage::arguments::Arguments::definition();
         for (line, names, cluster) in [
             ("grey", None, ""),
             ("grey task", None, ""),

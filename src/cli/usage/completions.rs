@@ -152,7 +152,7 @@ mod tests {
             (Shell::Fish, "__complete next"),
             (Shell::Zsh, "__complete next"),
         ] {
-            let command = <crate::cli::usage::arguments::Arguments as clap::CommandFactory>::command();
+            let command = crate::cli::usage::arguments::Arguments::definition();
             let text = String::from_utf8(script(shell, command)).unwrap();
             assert!(text.contains("cancelled") && text.contains(live), "{shell}");
         }

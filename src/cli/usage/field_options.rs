@@ -15,9 +15,11 @@ const UNITS: [(&str, &str); 4] = [
 ];
 
 /// Names the option of a field with a unit in the message, if the called subcommand has one.
-fn option_of_field(command: &Command, arguments: &[OsString], message: &str) -> Option<String> {
-    let all = command.clone().try_get_matches_from(arguments).ok()?;
-    let (mut called, mut matches) = (command, &all);
+fn option_of_field(mut command: Command, arguments: &[OsString], message: &str) -> Option<String> {
+    // Parsing adds the arguments of the called subcommand to the definition.
+    let all = command.try_get_matches_from_mut(arguments).ok()?;
+    let mut called = &command;
+    let mut matches = &all;
     while let Some((name, below)) = matches.subcommand() {
         (called, matches) = (called.find_subcommand(name)?, below);
     }
@@ -40,7 +42,7 @@ fn is_of_earlier_version(problem: &Problem) -> bool {
 }
 
 /// Explains a server's refusal in the terms of the command line.
-pub fn explain(mut error: Error, command: &Command, arguments: &[OsString]) -> Error {
+pub fn explain(mut error: Error, command: Command, arguments: &[OsString]) -> Error {
     if error.refusal.as_deref().is_some_and(is_of_earlier_version) {
         return error.hint(
             "the cluster runs an earlier version than this command: upgrade its servers, or stop a local cluster with \

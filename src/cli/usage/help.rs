@@ -14,23 +14,21 @@ const FULL_COLUMNS: usize = 110;
 /// The longest name that has its text on the same line.
 const MAX_NAME_COLUMNS: usize = 32;
 
-/// Gives a command and all below it their help. It visits every command, so only a request for help calls it.
+/// Gives a built command and all below it their help. It visits every command, so only a request for help calls it.
 pub fn with_help(mut command: Command) -> Command {
-    let mut built = command.clone();
-    built.build();
-    set_help(&mut command, &built);
+    set_help(&mut command);
     command
 }
 
-fn set_help(command: &mut Command, built: &Command) {
-    let (page, style) = (Page::of(built), built.get_styles().get_header());
+fn set_help(command: &mut Command) {
+    let page = Page::of(command);
+    let style = *command.get_styles().get_header();
     let with_texts =
-        std::mem::take(command).before_help(short(&page, style)).before_long_help(full(&page, style));
+        std::mem::take(command).before_help(short(&page, &style)).before_long_help(full(&page, &style));
     *command = with_texts.help_template("{before-help}");
-    for below in command.get_subcommands_mut() {
-        if let Some(built) = built.find_subcommand(below.get_name()) {
-            set_help(below, built);
-        }
+    // clap's own `help` has a copy of all commands below it.
+    for below in command.get_subcommands_mut().filter(|below| below.get_name() != "help") {
+        set_help(below);
     }
 }
 
@@ -144,7 +142,7 @@ mod tests {
 
     /// The help of every command as the parser prints it, with the page of the command.
     fn printed(flag: &str) -> Vec<(Page, String)> {
-        let mut root = with_help(<Arguments as clap::CommandFactory>::command());
+        let mut root = with_help(Arguments::definition());
         let pages = all_pages();
         assert!(pages.iter().any(|page| page.path == "grey trust policy set"));
         let print = |page: Page| {
@@ -152,6 +150,13 @@ mod tests {
             (page, help.to_string())
         };
         pages.into_iter().map(print).collect()
+    }
+
+    #[test]
+    fn full_help_of_every_command_explains_the_global_options() {
+        for (page, help) in printed("--help") {
+            assert!(help.contains("--data-dir <DIR>"), "{}", page.path);
+        }
     }
 
     #[test]

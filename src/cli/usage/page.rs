@@ -180,10 +180,8 @@ pub fn all_pages() -> Vec<Page> {
         pages.push(page);
         below.into_iter().for_each(|below| add(below, pages));
     }
-    let (mut root, mut pages) =
-        (<super::arguments::Arguments as clap::CommandFactory>::command(), Vec::new());
-    root.build();
-    add(&root, &mut pages);
+    let mut pages = Vec::new();
+    add(&super::arguments::Arguments::definition(), &mut pages);
     pages
 }
 
@@ -196,7 +194,7 @@ mod tests {
 
     #[test]
     fn every_command_of_grey_is_in_one_group() {
-        let root = <crate::cli::usage::arguments::Arguments as clap::CommandFactory>::command();
+        let root = crate::cli::usage::arguments::Arguments::definition();
         let grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
         assert!(grouped.iter().all(|name| root.find_subcommand(name).is_some()));
         for command in visible(&root).map(Command::get_name) {

@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn short_form_becomes_command_of_named_task_or_job() {
-        let command = <crate::cli::usage::arguments::Arguments as clap::CommandFactory>::command();
+        let command = crate::cli::usage::arguments::Arguments::definition();
         for (short, long) in [
             ("ps", Some("task list")),
             ("ps --state failed", Some("task list --state failed")),

@@ -22,6 +22,7 @@ const MAX_TOKEN_BYTES: u64 = 4 * 1024;
 
 /// Subcommands of `grey context`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   grey context add production https://a.example.com:7654 https://b.example.com:7654 --ca ca.pem --token-file token --use

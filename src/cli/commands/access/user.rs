@@ -15,6 +15,7 @@ const NOT_REQUIRED: &str = "the tasks of unmapped submitters are separated, and 
 
 /// Subcommands of `grey user`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   grey user map ada --token 3f9a1c0277d4

@@ -37,6 +37,7 @@ Examples:
 
 /// Subcommands of `grey audit`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum AuditCommand {
     /// List audit records, newest first
     #[command(after_help = LIST_EXAMPLES)]

@@ -177,6 +177,7 @@ fn half_life(text: &str) -> Result<HalfLife, String> {
 
 /// Subcommands of `grey cluster`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum ClusterCommand {
     /// Set up a cluster on machines that you reach by SSH, or extend, repair or upgrade it
     #[command(after_help = UP_EXAMPLES)]

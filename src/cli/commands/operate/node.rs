@@ -65,6 +65,7 @@ promoted automatically once another server has been lost for 10 minutes (--repla
 
 /// Subcommands of `grey node`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum NodeCommand {
     /// List nodes, servers first
     List(WorkerFilter),

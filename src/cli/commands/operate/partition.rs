@@ -18,6 +18,7 @@ const SHOWN_NAMES: usize = 6;
 
 /// Subcommands of `grey partition`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   grey partition set short --all --max-timeout 4h --default-timeout 30m --default

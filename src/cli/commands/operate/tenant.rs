@@ -29,6 +29,7 @@ const SMALL_WEIGHT: u32 = 100;
 
 /// Subcommands of `grey tenant`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum TenantCommand {
     /// Create a tenant
     Create(CreateArguments),

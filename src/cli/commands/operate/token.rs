@@ -21,6 +21,7 @@ const SHOWN_DIGITS: usize = 12;
 
 /// Subcommands of `grey token`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   grey token create ci --role submitter --tenant acme --valid 90d > token

@@ -25,6 +25,7 @@ Examples:
 
 /// Subcommands of `grey trust`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum TrustCommand {
     /// Show, check and replace the trust policy: the evidence that nodes need
     #[command(subcommand)]
@@ -36,6 +37,7 @@ pub enum TrustCommand {
 
 /// Subcommands of `grey trust policy`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum PolicyCommand {
     /// Print the cluster's trust policy
     Show,

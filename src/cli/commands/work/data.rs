@@ -23,6 +23,7 @@ const DIGEST_DIGITS: usize = 12;
 
 /// Subcommands of `grey data`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   grey data add mnist data/raw

@@ -11,6 +11,7 @@ use crate::cli::output::Output;
 
 /// Subcommands of `grey download-cache`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum DownloadCacheCommand {
     /// Remove your download cache from every worker, by a job with a task for each
     #[command(after_help = "\

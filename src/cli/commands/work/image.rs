@@ -24,6 +24,7 @@ Examples:
 
 /// Commands about images.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum ImageCommand {
     /// Upload an image for remote builds. Set the property `container-image` to its name, or to the value that this
     /// command prints

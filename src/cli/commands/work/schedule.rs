@@ -28,6 +28,7 @@ use crate::cli::output::{Output, table};
 
 /// Subcommands of `grey schedule`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   grey schedule create backup --cron '0 3 * * *' --zone Europe/Berlin -- ./backup.sh

@@ -22,6 +22,7 @@ const REKEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Subcommands of `grey secret`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 #[command(after_help = "\
 Examples:
   grey secret set DB_PASSWORD                          type the value; it is not shown

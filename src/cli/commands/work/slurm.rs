@@ -16,6 +16,7 @@ The commands find their cluster as `grey` does: by GREY_ADDR, GREY_CONTEXT or th
 
 /// Commands about Slurm.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum SlurmCommand {
     /// Create sbatch, squeue, sacct, scancel, sinfo, srun, salloc, scontrol and sacctmgr in a directory
     #[command(after_help = EXAMPLES)]

@@ -39,6 +39,7 @@ use crate::cli::output::{About, Output, logs, paging};
 
 /// Subcommands of `grey task`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum TaskCommand {
     /// Show a task's state, and the reason for it
     #[command(alias = "show")]

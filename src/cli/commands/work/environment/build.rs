@@ -76,7 +76,8 @@ fn hide_unlisted(argument: clap::Arg) -> clap::Arg {
     const OWN: [&str; 6] =
         ["source", "tenant", "build_env", "refresh_environment", "environment_network", "no_defaults"];
     let is_listed = LISTED_FLAGS.iter().chain(&OWN).any(|name| argument.get_id() == *name);
-    argument.hide(!is_listed)
+    let is_shown = is_listed || argument.is_global_set();
+    argument.hide(!is_shown)
 }
 
 pub fn build(arguments: &BuildArguments, target: &Target, output: &Output) -> Result<u8, Error> {

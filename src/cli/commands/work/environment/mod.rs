@@ -10,6 +10,7 @@ use crate::cli::output::Output;
 
 /// Subcommands of `grey environment`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum EnvironmentCommand {
     /// Build the environment that `grey run` would use with the same flags, and print its layers
     Build(Box<build::BuildArguments>),

@@ -41,6 +41,7 @@ use crate::cli::output::{Output, logs, paging};
 
 /// Subcommands of `grey job`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub enum JobCommand {
     /// Show a job and the state of its tasks
     #[command(alias = "show")]

@@ -37,7 +37,7 @@ pub const COMMON_FLAGS: [(&str, &str, &str); 14] = [
     ("port", "-p, --port 8888", "Forward a local port to the task"),
 ];
 
-pub const SHELL_EXAMPLES: &str = "\
+const SHELL_EXAMPLES: &str = "\
 Examples:
   grey shell --gpu 1
   grey shell --project . --environment auto --port 8888
@@ -47,7 +47,7 @@ It also takes the other options of `grey run`. The timeout is 8h unless you set 
 come back into the project. If the connection is lost or this terminal is closed, `grey attach` returns to the shell.";
 
 /// Turns an argument of `grey run` into that of `grey shell`, whose help does not repeat all of them.
-pub fn for_shell(argument: Arg) -> Arg {
+fn for_shell(argument: Arg) -> Arg {
     match argument.get_id().as_str() {
         "command" => {
             argument.required_unless_present(Resettable::Reset).help("The shell [default: bash, else sh]")
@@ -55,8 +55,17 @@ pub fn for_shell(argument: Arg) -> Arg {
         "interactive" => argument.default_value("true").hide(true),
         "detach" | "each" => argument.hide(true),
         name if name == "linger" || COMMON_FLAGS.iter().any(|(common, ..)| *common == name) => argument,
+        _ if argument.is_global_set() => argument,
         _ => argument.hide(true),
     }
+}
+
+/// Arguments of `grey shell`.
+#[derive(clap::Args)]
+#[command(after_help = SHELL_EXAMPLES, mut_args = for_shell)]
+pub struct ShellArguments {
+    #[command(flatten)]
+    pub run: Box<RunArguments>,
 }
 
 /// The flags of a table belong to a sweep.

@@ -9,7 +9,7 @@ mod sweep;
 use std::io::IsTerminal;
 use std::path::Path;
 
-pub use arguments::{COMMON_FLAGS, RunArguments, SHELL_EXAMPLES, for_shell, with_options};
+pub use arguments::{COMMON_FLAGS, RunArguments, ShellArguments, with_options};
 pub use attach::{AttachArguments, attach};
 use following::{Following, block_on_run};
 use grey_api::{OfferedInput, Reason, TaskRequest};
