@@ -214,7 +214,7 @@ fn cluster_routes(router: Routes) -> Routes {
         .route("/v1/cluster/root", get(cluster::root))
         .route("/v1/cluster/export-key", get(tasks::provenance::export_key))
         .route("/v1/cluster/snapshot", get(snapshot::take))
-        .route("/v1/cluster/transfer", post(transfer::leadership))
+        .route(transfer::PATH, post(transfer::leadership))
         .route("/v1/cluster/upgrade", post(upgrade::raise))
         .route("/v1/cluster/half-life", post(cluster::half_life))
         .route("/v1/cluster/isolation", post(task_bounds::of_cluster::<LeastIsolation>))

@@ -13,6 +13,8 @@ use grey_server::node::Node;
 use super::nodes::{all, find};
 use crate::reply::{Refusal, json, parse, whole};
 
+pub(crate) const PATH: &str = "/v1/cluster/transfer";
+
 /// The number of the server with a name or a number.
 fn number(servers: &[NodeStatus], text: &str) -> Option<u64> {
     let mut named = servers.iter().filter(|node| node.name == text).filter_map(|node| node.server);

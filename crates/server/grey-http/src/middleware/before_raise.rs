@@ -15,7 +15,7 @@ const ALLOWED: [&str; 10] = [
     "/v1/nodes/{id}/unblock",
     "/v1/nodes/{id}/remove",
     "/v1/nodes/{id}/force-remove",
-    "/v1/cluster/transfer",
+    crate::cluster::transfer::PATH,
     "/v1/cluster/shutdown",
     ended::PATH,
     crate::jobs::runs::PATH,

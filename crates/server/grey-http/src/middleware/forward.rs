@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use super::former_leader::{self, Prober};
 use crate::blobs;
 use crate::body_timeout::NEXT_PIECE;
+use crate::cluster::transfer;
 use crate::reply::Refusal;
 
 /// Marks a forwarded request. No server forwards it again, so requests cannot loop.
@@ -91,6 +92,7 @@ impl Forwarder {
             Err(problem) => return Refusal(problem).into_response(),
         };
         let is_content = [blobs::PATH, blobs::BATCH_PATH].contains(&request.uri().path());
+        let is_transfer = request.uri().path() == transfer::PATH;
         let may_be_repeated = is_content || crate::middleware::is_read(&request);
         let (request, moves) = if is_content { watched(request) } else { (request, None) };
         let given_up = async {
@@ -101,6 +103,10 @@ impl Forwarder {
                     () = stands_still(moves, STANDS_STILL) => {}
                     () = self.prober.clone().until_silent(leader.clone()) => {}
                 }
+            }
+            // The old leader answers a transfer only after the change, and a busy one may need long.
+            if is_transfer {
+                self.prober.clone().until_silent(leader.clone()).await;
             }
             why
         };
