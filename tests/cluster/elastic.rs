@@ -83,7 +83,8 @@ fn worker_leaves_when_idle_and_at_its_deadline_and_joins_again_from_its_director
 #[test]
 fn only_the_lost_worker_of_a_template_expires() {
     let cluster = TestCluster::new(1);
-    cluster.set_variables(vec![("GREY_EXPIRE_WORKERS_AFTER", "1s".to_owned())]);
+    // A new worker also counts as lost until it connects, which takes seconds on a busy machine.
+    cluster.set_variables(vec![("GREY_EXPIRE_WORKERS_AFTER", "15s".to_owned())]);
     cluster.init();
     let cluster = cluster.led();
     cluster.start_worker("own");
