@@ -79,7 +79,8 @@ ssh-keygen -qt ed25519 -N '' -f host_key
 ssh-keygen -qt ed25519 -N '' -f .ssh/id_ed25519
 cp .ssh/id_ed25519.pub .ssh/authorized_keys
 echo "* $(cat host_key.pub)" >.ssh/known_hosts
-printf 'BatchMode yes\nConnectTimeout 5\n' >.ssh/config
+# Processors compute this cipher much faster than the default one, and tests copy a large binary many times.
+printf 'BatchMode yes\nConnectTimeout 5\nCiphers aes128-gcm@openssh.com\n' >.ssh/config
 for user; do cp -r .ssh "/home/$user"; chown -R "$user:" "/home/$user/.ssh"; done
 """
 

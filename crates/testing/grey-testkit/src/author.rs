@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::RunsGrey;
+use crate::user::SHELL;
 use crate::{Home, Ran, grey_binary};
 
 /// A user at a shell, in the directory `app`.
@@ -21,7 +22,7 @@ impl Author {
 
     pub fn command(&self, script: &str) -> Command {
         let script = format!("grey() {{ \"$0\" \"$@\"; }}; cd app; {script}");
-        let mut command = self.home.command_of(Path::new("sh"), &["-ec", &script, grey_binary()]);
+        let mut command = self.home.command_of(Path::new(SHELL), &["-ec", &script, grey_binary()]);
         command.envs(self.variables.clone());
         command
     }

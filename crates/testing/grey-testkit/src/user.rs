@@ -9,6 +9,9 @@ use serde_json::Value;
 use crate::cluster::TestCluster;
 use crate::{Home, Ran, grey_binary};
 
+/// With its directory, it starts without a fork. A fork takes long in a test program that holds much memory.
+pub(crate) const SHELL: &str = "/bin/sh";
+
 /// `split` cuts a file into 2, an array counts the lines of each, and `sum` adds the counts.
 const PIPELINE: &str = r#"
 name = "lines"
@@ -99,7 +102,7 @@ pub trait User {
 
 impl User for Home {
     fn shell(&self, arguments: &[&str]) -> Command {
-        self.command_of(Path::new("sh"), arguments)
+        self.command_of(Path::new(SHELL), arguments)
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -109,7 +112,7 @@ impl User for Home {
 
 impl User for TestCluster {
     fn shell(&self, arguments: &[&str]) -> Command {
-        self.command_of(Path::new("sh"), arguments)
+        self.command_of(Path::new(SHELL), arguments)
     }
 
     fn file(&self, name: &str) -> PathBuf {
