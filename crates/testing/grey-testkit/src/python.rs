@@ -29,6 +29,7 @@ pub fn installed(packages: &[&str]) -> Option<PathBuf> {
     if directory.exists() {
         return Some(directory);
     }
+    std::fs::create_dir_all(place).unwrap();
     // A directory has its final name only when it is complete.
     let partial = tempfile::tempdir_in(place).unwrap();
     let mut pip = Command::new("python3");
