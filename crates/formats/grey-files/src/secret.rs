@@ -26,12 +26,14 @@ const SEED_DIGITS: usize = 64;
 
 /// Whether a name is that of a file with secret variables.
 pub fn is_env_file(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
     let is_template = TEMPLATES.iter().any(|ending| name.ends_with(ending));
     name.ends_with(".env") || (name.starts_with(".env.") && !is_template)
 }
 
 pub(crate) fn is_secret(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    // On macOS and Windows, programs find their file in any letter case.
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
     if is_env_file(&name) || LOGINS.split(' ').any(|known| known == name) {
         // A virtual environment is often named `.env`.
         return !path.is_dir();
@@ -49,9 +51,9 @@ pub(crate) fn is_secret(path: &Path) -> bool {
     // Opening every untracked file would double the time of a walk. Data sets often have numbers or digests as names.
     let is_word = name.bytes().filter(u8::is_ascii_digit).count() <= MAX_KEY_DIGITS
         && !name.starts_with(char::is_numeric);
-    let may_be_key = path
-        .extension()
-        .map_or(is_word, |extension| ["pem", "key", "token"].iter().any(|one| extension == *one));
+    let may_be_key = path.extension().map_or(is_word, |extension| {
+        ["pem", "key", "token"].iter().any(|one| extension.eq_ignore_ascii_case(one))
+    });
     may_be_key && is_key_or_token(path).unwrap_or(false)
 }
 
@@ -65,7 +67,7 @@ fn is_key_or_token(path: &Path) -> std::io::Result<bool> {
     let first_line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let is_token = TOKEN_STARTS.iter().any(|start| first_line.starts_with(start));
     // Grey writes a key as 64 hexadecimal digits, whatever name a copy has.
-    let is_seed = path.extension().is_some_and(|extension| extension == "key")
+    let is_seed = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("key"))
         && facts.len() <= SEED_DIGITS as u64 + 2
         && first_line.len() == SEED_DIGITS
         && first_line.iter().all(u8::is_ascii_hexdigit);
