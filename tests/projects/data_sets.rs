@@ -97,6 +97,28 @@ fn copy_that_differs_from_the_data_set_of_the_project_is_refused_until_it_is_set
 }
 
 #[test]
+fn files_of_a_file_manager_make_no_version_and_no_difference() {
+    let author = author_with_data();
+    let browse = |times: u8| format!("seq {times} | tee data/raw/.DS_Store > data/raw/desktop.ini");
+    author.prints(&format!("{}; grey data add rows data/raw", browse(1)), "rows@1\n");
+    author.prints("echo 4 >> data/raw/a.csv; grey data add rows data/raw", "rows@2\n");
+    author.prints(&format!("{}; grey run ls -A data/raw", browse(2)), "a.csv\nb.csv\n");
+    author.prints("grey data get", "data/raw already has rows@2\n");
+    author.prints("grey data get rows@1 data/raw > /dev/null; wc -l < data/raw/a.csv", "3\n");
+
+    // The result of a task keeps such files, and its copy is still that version.
+    author.exits(
+        0,
+        "grey run --no-defaults --name unpack --out d sh -c 'mkdir d; echo a | tee d/a > d/Thumbs.db'
+         grey data add unpacked --from j2/unpack d; grey data get unpacked ../copy",
+    );
+    author.prints(
+        "grey data get unpacked ../copy; ls ../copy | sort -f",
+        "../copy already has unpacked@1\na\nThumbs.db\n",
+    );
+}
+
+#[test]
 fn flag_gives_a_command_the_data_set_beside_its_work_tree() {
     let author = author_with_data();
     author.exits(
@@ -206,7 +228,7 @@ fn verdict_names_the_data_set_and_compares_the_readers_copy() {
     );
     author.says(1, "cd ../clone; grey verify ../study", &gap);
     author.says(0, "cd ../clone; grey verify ../study --data rows=../app/data/raw", "The study is verified.");
-    author.exits(0, "cd ../clone; grey data get");
+    author.exits(0, "cd ../clone; grey data get; touch data/raw/.DS_Store");
     for flags in ["", "--commit HEAD"] {
         author.says(
             0,

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use grey_api::{DirectoryRequest, InputRequest};
-use grey_files::{Found, Purpose};
+use grey_files::{Found, Purpose, is_of_file_manager};
 use grey_proof::provenance::ListedEntry;
 
 use crate::comparison::{Comparison, compare};
@@ -33,7 +33,7 @@ pub enum DataFiles {
 }
 
 impl Inputs {
-    /// Reads a directory with everything in it, or a single file, as a version of a data set.
+    /// Reads a directory with its ignored files, or a single file, as a version of a data set.
     pub fn add_data(&mut self, path: &Path) -> Result<DataFiles, Error> {
         Inputs::must_exist(path)?;
         if !path.is_dir() {
@@ -108,7 +108,9 @@ impl DataCopy {
         let mut reading = without(&self.path, Purpose::Results, &PLACEHOLDERS);
         reading.part.lacks_litter = self.allows_litter;
         self.local.walk(&reading, |entry| {
-            has_files |= !matches!(entry.found, Found::Directory);
+            let name = entry.local.file_name().unwrap_or_default();
+            has_files |=
+                !matches!(entry.found, Found::Directory) && !is_of_file_manager(name.as_encoded_bytes());
             Ok(())
         })?;
         Ok(!has_files)

@@ -14,9 +14,9 @@ const MAX_FILES: usize = 100_000;
 /// Windows has none, so an honest copy of a result lacks it there.
 pub(crate) const HAS_EXECUTABLE_BIT: bool = cfg!(unix);
 
-/// Whether a file manager writes files of this name into each directory that it shows.
 pub(crate) fn is_of_file_manager(path: &Path) -> bool {
-    [".DS_Store", "Thumbs.db", "desktop.ini"].iter().any(|name| path.ends_with(name)) && path.is_file()
+    let name = path.file_name().unwrap_or_default();
+    grey_files::is_of_file_manager(name.as_encoded_bytes()) && path.is_file()
 }
 
 /// Every file below a directory, by its path from there. A directory also yields its mark, if the result has one.

@@ -33,7 +33,7 @@ pub use remark::Remark;
 pub use secret::is_env_file;
 pub use selection::{
     GIT_IGNORE, GREY_IGNORE, KEPT, KEPT_HOME, KEPT_OUTSIDE, LEAVE, PERSONAL_FILE, REBUILDABLE_MARKS,
-    SWEEP_RESULTS, has_needless_name, is_ignored, is_of_tool, is_rebuildable,
+    SWEEP_RESULTS, has_needless_name, is_ignored, is_of_file_manager, is_of_tool, is_rebuildable,
 };
 #[cfg(target_os = "linux")]
 pub use stamp::records_every_change;

@@ -39,18 +39,23 @@ const NEEDLESS: &[&str] = &[
     ".ruff_cache",
     ".idea",
     ".vscode",
-    ".DS_Store",
-    "Thumbs.db",
     KEPT,
     GREY_IGNORE,
 ];
 const NEEDLESS_ENDINGS: [&str; 4] = [".pyc", ".egg-info", ".swp", "~"];
+
+/// Whether a file manager writes a file of this name by itself. macOS keeps a file's attributes in `._NAME` on disks and in
+/// archives that have no place for them.
+pub fn is_of_file_manager(name: &[u8]) -> bool {
+    matches!(name, b".DS_Store" | b"Thumbs.db" | b"desktop.ini") || name.starts_with(b"._")
+}
 
 /// Whether a path is, or is inside of, a cache, an environment or the litter of an editor or a system.
 pub fn has_needless_name(path: &[u8]) -> bool {
     names(path).any(|name| {
         NEEDLESS.iter().any(|needless| needless.as_bytes() == name)
             || NEEDLESS_ENDINGS.iter().any(|ending| name.ends_with(ending.as_bytes()))
+            || is_of_file_manager(name)
     })
 }
 

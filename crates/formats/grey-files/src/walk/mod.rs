@@ -15,7 +15,7 @@ use crate::remark::Remark;
 use crate::secret::{is_of_node, is_secret};
 use crate::selection::{
     GIT_IGNORE, LEAVE, PERSONAL_FILE, Reason, RuleReader, SWEEP_RESULTS, Scope, Standing, has_needless_name,
-    is_of_tool,
+    is_of_file_manager, is_of_tool,
 };
 
 const RESULTS: &str = "the directory of --results";
@@ -24,7 +24,7 @@ const REPLACED: &str = "a data set takes its place";
 /// The kind of a local directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
-    /// An input: everything in it counts, and a symlink to a file counts as that file.
+    /// An input: ignored files count, and a symlink to a file counts as that file.
     Input,
     /// A project: ignored files are left out, and symlinks within it stay symlinks.
     Project,
@@ -284,6 +284,8 @@ impl<E: From<FilesError>> Walker<'_, E> {
                 self.subdirectory(candidate, standing, None)?;
             } else if kind.is_symlink() {
                 self.link(candidate)?;
+            } else if self.is_litter(&candidate) {
+                self.leave_out(candidate, false, Reason::Other("a file manager has written it"));
             } else if self.holds_back(&candidate) {
                 self.leave_out(candidate, false, Reason::Secret);
             } else if let Some(reason) = reason_against(&candidate) {
@@ -295,6 +297,14 @@ impl<E: From<FilesError>> Walker<'_, E> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a file has come from a mere look at its directory. It would change the digest, and no clone has it.
+    fn is_litter(&self, Candidate { scope, name, .. }: &Candidate<'_>) -> bool {
+        self.purpose != Purpose::Results
+            && is_of_file_manager(name)
+            && !scope.tracks(name, false)
+            && scope.grey.rule_for(name, false).is_none()
     }
 
     /// Whether a file may have secrets that nobody has decided to share.

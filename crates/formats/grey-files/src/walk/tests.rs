@@ -67,6 +67,27 @@ fn directory_that_a_tool_has_hidden_from_git_is_not_sent_empty() {
 }
 
 #[test]
+fn files_of_a_file_manager_count_only_in_results_or_on_request() {
+    let top = tempfile::tempdir().unwrap();
+    empty(top.path(), ".DS_Store ._a a d/Thumbs.db d/desktop.ini");
+    let as_purpose = |purpose| walked(&Walk::default(), top.path(), purpose).0;
+    assert_eq!(as_purpose(Purpose::Project), "a d/");
+    assert_eq!(as_purpose(Purpose::Input), "a d/");
+    assert_eq!(as_purpose(Purpose::Results), ".DS_Store ._a a d/ d/Thumbs.db d/desktop.ini");
+    create(top.path(), &[(".greyignore", "!d/\n!desktop.ini\n")]);
+    assert_eq!(as_purpose(Purpose::Project), "a d/ d/desktop.ini");
+}
+
+#[test]
+fn secrets_are_held_back_in_any_letter_case() {
+    let top = tempfile::tempdir().unwrap();
+    empty(top.path(), ".ENV .Env.Local PROD.ENV .ENV.Example Secrets.toml a");
+    create(top.path(), &[("Server.PEM", "-----BEGIN PRIVATE KEY-----\n")]);
+    let walk = Walk { holds_back_secrets: true, ..Walk::default() };
+    assert_eq!(walked(&walk, top.path(), Purpose::Project).0, ".ENV.Example a");
+}
+
+#[test]
 fn greyignore_wins_over_every_rule_of_git() {
     for git in ["*.csv", "data/", "data/*", "/data/**"] {
         for (grey, expected) in
