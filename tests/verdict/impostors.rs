@@ -101,6 +101,8 @@ fn job_that_differs_in_one_respect_is_refused() {
 fn unsigned_task_hides_no_item() {
     let home = with_job(JOB);
     run_other(&home, (", \"c\"", ""));
+    let said = home.fails(VERIFY);
+    assert!(said.contains("no task of `site`") && !said.contains("ran although"), "{said}");
     edit_bundle(&home, add_unsigned_task);
     assert_has(&home.fails(VERIFY), &["`sum` ran although `site` has not succeeded"]);
     // Grey could have produced this job, had `c` been cancelled.

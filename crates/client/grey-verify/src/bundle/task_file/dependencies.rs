@@ -68,9 +68,7 @@ impl Dependencies<'_> {
                 (Some(links), Some(position)) if links.by_item.contains(number) => stage
                     .tasks
                     .get(position)
-                    .copied()
-                    .flatten()
-                    .is_some_and(|task| self.chain.has_succeeded(task)),
+                    .is_some_and(|task| task.is_none_or(|task| self.chain.has_succeeded(task))),
                 _ => stage.has_succeeded(),
             };
             (!is_met).then_some(stage)

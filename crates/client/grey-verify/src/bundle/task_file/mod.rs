@@ -224,7 +224,8 @@ impl Walk<'_, '_> {
                 format!("Only a part of the files of {} reached {}.", source.name, stage.name),
             );
         }
-        stage.has_failure |= !tasks.iter().all(|task| task.is_some_and(|task| chain.has_succeeded(task)));
+        // A task that the bundle lacks has its own refusal, and says nothing about later stages.
+        stage.has_failure |= !tasks.iter().flatten().all(|task| chain.has_succeeded(*task));
         self.matched.tasks.extend(tasks.iter().flatten());
         stage.tasks.extend(tasks);
     }
