@@ -48,10 +48,19 @@ fn noun(verb: &str, subject: Option<&OsStr>) -> Option<&'static str> {
 /// The long form of a command line of `command` whose subcommand `unknown` does not exist; `None` if it is no short form.
 pub fn expanded(command: &Command, arguments: &[OsString], unknown: &str) -> Option<Vec<OsString>> {
     let place = subcommand_place(command, arguments)?;
+    if arguments.get(place..)? == ["help", unknown] {
+        let mut with_flag = arguments.get(..place)?.to_vec();
+        with_flag.extend([unknown.into(), "--help".into()]);
+        return expanded(command, &with_flag, unknown);
+    }
     // The unknown word may be below a subcommand that exists.
     arguments.get(place).filter(|word| *word == unknown)?;
     let (before, rest) = (arguments.get(..place)?, arguments.get(place + 1..)?);
-    let noun = noun(unknown, subject(command, unknown, rest));
+    let mut noun = noun(unknown, subject(command, unknown, rest));
+    // Help needs no task or job.
+    if rest == ["-h"] || rest == ["--help"] {
+        noun = noun.or(Some("job"));
+    }
     let long = match (unknown, noun) {
         ("ps", _) => ["task", "list"],
         ("version", _) if rest.is_empty() => {
@@ -177,6 +186,10 @@ mod tests {
             ("rerun", None),
             ("job explain t1", None),
             ("stop", None),
+            ("stop -h", Some("job cancel -h")),
+            ("help stop", Some("job cancel --help")),
+            ("help ps", Some("task list --help")),
+            ("help explain", Some("task explain --help")),
             ("--context logs logs t1", Some("--context logs task logs t1")),
             ("--context=logs logs t1", Some("--context=logs task logs t1")),
             ("-q -o json logs t1", Some("-q -o json task logs t1")),

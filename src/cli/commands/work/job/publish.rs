@@ -61,11 +61,12 @@ async fn description_of_whole(client: &Client, job: &JobStatus) -> Result<Descri
             .hint(format!("`grey job wait {id}` waits for it")));
     }
     let Some(description) = description_of(client, id).await? else {
-        let error =
-            Error::failed(format!("{id} does not come from `grey run` or a task file in a Git work tree"));
-        return Err(
-            error.hint(format!("`grey job proof {id} --bundle FILE --commands` writes its bundle alone"))
-        );
+        let error = Error::failed(format!(
+            "{id} does not come from `grey run` or a task file in a Git work tree, or ran below feature level 38"
+        ));
+        return Err(error.hint(format!(
+            "run it again, or write its bundle alone with `grey job proof {id} --bundle FILE --commands`"
+        )));
     };
     if job.partial_rerun_of.is_some() || !description.from.is_empty() {
         let error = Error::failed(format!("{id} has only some tasks of its study"));
