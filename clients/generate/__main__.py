@@ -68,7 +68,7 @@ def description() -> dict[str, Any]:
 
 def formatted(path: Path, text: str) -> str:
     """The text of a Python file as the linter wants it."""
-    places = [Path(sys.executable).parent, *sorted(TARGET.glob("python-tools*/bin"), reverse=True), *os.get_exec_path()]
+    places = [Path(sys.executable).parent, TARGET / "tools/python/bin", *os.get_exec_path()]
     ruff = shutil.which("ruff", path=os.pathsep.join(map(str, places)))
     if not ruff:
         sys.exit("`ruff` is missing: run .ci/python once, or install it with pip")

@@ -79,8 +79,8 @@ ssh-keygen -qt ed25519 -N '' -f host_key
 ssh-keygen -qt ed25519 -N '' -f .ssh/id_ed25519
 cp .ssh/id_ed25519.pub .ssh/authorized_keys
 echo "* $(cat host_key.pub)" >.ssh/known_hosts
-# Processors compute this cipher much faster than the default one, and tests copy a large binary many times.
-printf 'BatchMode yes\nConnectTimeout 5\nCiphers aes128-gcm@openssh.com\n' >.ssh/config
+# These algorithms are much faster than the default ones, and tests log in and copy a large binary many times.
+printf 'BatchMode yes\nConnectTimeout 5\nCiphers aes128-gcm@openssh.com\nKexAlgorithms curve25519-sha256\n' >.ssh/config
 for user; do cp -r .ssh "/home/$user"; chown -R "$user:" "/home/$user/.ssh"; done
 """
 

@@ -23,7 +23,7 @@ pub fn python(packages: &Path) -> Command {
 /// Installs packages, unless an earlier run has. `None` without the capabilities `pip` and `pypi`.
 pub fn installed(packages: &[&str]) -> Option<PathBuf> {
     require("pip").then_some(())?;
-    let place = &target_directory().join("tmp");
+    let place = &target_directory().join("tools");
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let directory = place.join(packages[0].replace(['[', ']', '='], "-"));
     if directory.exists() {
