@@ -119,6 +119,23 @@ fn files_of_a_file_manager_make_no_version_and_no_difference() {
 }
 
 #[test]
+fn study_is_published_with_tracked_and_untracked_files_of_a_file_manager() {
+    let author = author_with_data();
+    author.write(
+        "list.toml",
+        "version = 2\n[[task]]\nname = 'list'\ninputs = ['s']\ncommand = 'ls -A s > o'\noutputs = ['o']",
+    );
+    author.says(
+        0,
+        "mkdir s; touch s/a s/._a .DS_Store; git add .; git -c user.name=a -c user.email=a@b commit -qm more
+         touch s/.DS_Store desktop.ini; grey submit list.toml --wait; grey job publish j1 --out ../study",
+        "The study is verified.",
+    );
+    author.prints("LC_ALL=C sort ../study/results/list/o", "._a\na\n");
+    author.says(0, "touch ../study/results/list/._o; grey verify ../study", "The study is verified.");
+}
+
+#[test]
 fn flag_gives_a_command_the_data_set_beside_its_work_tree() {
     let author = author_with_data();
     author.exits(

@@ -11,7 +11,9 @@ use std::rc::Rc;
 use grey_api::{BlobRequest, DirectoryRequest, InputRequest, TaskRequest, TimeOrderRequest};
 use grey_directory::{Blob, Index, LARGE_FILE_BYTES, Summary, encode_times, is_build_file};
 use grey_document::Location;
-use grey_files::{Found, Purpose, Remark, Unsent, Walk, local_path, sent_path};
+use grey_files::{
+    Found, Purpose, Remark, Unsent, Walk, is_of_file_manager, is_tracked, local_path, sent_path,
+};
 use grey_io::pattern::Hidden;
 use grey_proof::provenance::ListedEntry;
 use grey_proof::{DIRECTORY_MARK, Digest};
@@ -129,6 +131,26 @@ fn listed_files(directory: &Path, room: usize) -> Option<usize> {
     }
     // An empty directory has a mark.
     Some(count.max(1)).filter(|count| *count <= room)
+}
+
+/// The entries of a directory, without the files of a file manager. Tracked ones stay, because proofs of earlier runs
+/// name them.
+fn without_litter(
+    directory: &Path,
+    entries: Vec<std::fs::DirEntry>,
+) -> Result<Vec<std::fs::DirEntry>, Error> {
+    let mut kept = Vec::new();
+    for entry in entries {
+        let name = entry.file_name();
+        if is_of_file_manager(name.as_encoded_bytes()) && entry.path().is_file() {
+            let real = directory.canonicalize().map_err(|error| unreadable(directory, &error))?;
+            if !is_tracked(&real.join(name))? {
+                continue;
+            }
+        }
+        kept.push(entry);
+    }
+    Ok(kept)
 }
 
 fn size_of_file(path: &Path) -> Option<u64> {
@@ -681,7 +703,7 @@ impl Inputs {
         })?;
         if facts.is_dir() {
             let entries = std::fs::read_dir(path).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
-            let mut entries = entries.map_err(|error| unreadable(path, &error))?;
+            let mut entries = without_litter(path, entries.map_err(|error| unreadable(path, &error))?)?;
             entries.sort_by_key(std::fs::DirEntry::file_name);
             self.local.note_named(Some(path), place, PathContent::Directory, 0);
             self.local.used.borrow_mut().listed.insert(path.to_owned());

@@ -16,18 +16,24 @@ pub enum HeldBack {
     Undecided(Unsent),
 }
 
+/// Whether Git tracks the file with this real path. Each call reads the index.
+///
+/// # Errors
+/// Git's index cannot be read.
+pub fn is_tracked(file: &Path) -> Result<bool, FilesError> {
+    let Some(work_tree) = file.ancestors().skip(1).find(|above| is_work_tree(above)) else {
+        return Ok(false);
+    };
+    Ok(Tracked::of(work_tree)?.has(&portable(file.strip_prefix(work_tree).unwrap_or(file))))
+}
+
 /// Judges the file at `path` below the directory whose real path is `top`. `rules` are further lines for its `.greyignore`.
 ///
 /// # Errors
 /// Git's index or the file with rules cannot be read.
 pub fn held_back(top: &Path, path: &Path, rules: &[u8]) -> Result<Option<HeldBack>, FilesError> {
     let local = top.join(path);
-    if !is_secret(&local) {
-        return Ok(None);
-    }
-    if let Some(work_tree) = local.ancestors().skip(1).find(|above| is_work_tree(above))
-        && Tracked::of(work_tree)?.has(&portable(local.strip_prefix(work_tree).unwrap_or(path)))
-    {
+    if !is_secret(&local) || is_tracked(&local)? {
         return Ok(None);
     }
     let mut scope = Scope::default();

@@ -26,7 +26,7 @@ pub use error::FilesError;
 pub use exclusions::Exclusions;
 pub use git::{Tracked, is_work_tree, write_repository};
 pub use ignore::{MAX_RULES_BYTES, Rule, text_of_rules};
-pub use input_secrets::{HeldBack, held_back};
+pub use input_secrets::{HeldBack, held_back, is_tracked};
 pub use layer_stamp::stamp_of_layer;
 pub use paths::{PROJECT_MARK, folded, local as local_path, portable, sent_path};
 pub use remark::Remark;
