@@ -136,6 +136,21 @@ fn study_is_published_with_tracked_and_untracked_files_of_a_file_manager() {
 }
 
 #[test]
+fn untracked_file_of_a_file_manager_is_compared_if_a_task_got_it() {
+    let author = Author::new();
+    author.write("job.toml", "version = 2\n[[task]]\ninputs = ['s']\ncommand = ['true']");
+    // Such a file is sent while Git tracks it.
+    author.exits(
+        0,
+        "mkdir s; touch s/a s/.DS_Store; git init -q; git add s; grey submit job.toml --wait
+         grey job proof j1 --bundle ../b --commands; rm -rf .git",
+    );
+    let verify = "grey verify ../b --task-file job.toml --allow-partial";
+    author.says(0, verify, "holds    inputs");
+    author.says(1, &format!("echo x > s/.DS_Store; {verify}"), "`s/.DS_Store` differs");
+}
+
+#[test]
 fn flag_gives_a_command_the_data_set_beside_its_work_tree() {
     let author = author_with_data();
     author.exits(

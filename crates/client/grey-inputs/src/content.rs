@@ -133,26 +133,6 @@ fn listed_files(directory: &Path, room: usize) -> Option<usize> {
     Some(count.max(1)).filter(|count| *count <= room)
 }
 
-/// The entries of a directory, without the files of a file manager. Tracked ones stay, because proofs of earlier runs
-/// name them.
-fn without_litter(
-    directory: &Path,
-    entries: Vec<std::fs::DirEntry>,
-) -> Result<Vec<std::fs::DirEntry>, Error> {
-    let mut kept = Vec::new();
-    for entry in entries {
-        let name = entry.file_name();
-        if is_of_file_manager(name.as_encoded_bytes()) && entry.path().is_file() {
-            let real = directory.canonicalize().map_err(|error| unreadable(directory, &error))?;
-            if !is_tracked(&real.join(name))? {
-                continue;
-            }
-        }
-        kept.push(entry);
-    }
-    Ok(kept)
-}
-
 fn size_of_file(path: &Path) -> Option<u64> {
     path.metadata().ok().filter(Metadata::is_file).map(|facts| facts.len())
 }
@@ -692,6 +672,28 @@ impl Inputs {
         self.add_listed(path, place, path)
     }
 
+    /// The entries of a directory without the files of a file manager, unless Git tracks them or a proof names them.
+    fn without_litter(
+        &self,
+        directory: &Path,
+        place: &Path,
+        entries: Vec<std::fs::DirEntry>,
+    ) -> Result<Vec<std::fs::DirEntry>, Error> {
+        let mut kept = Vec::new();
+        for entry in entries {
+            let name = entry.file_name();
+            if is_of_file_manager(name.as_encoded_bytes()) && entry.path().is_file() {
+                let is_signed = self.local.signed_litter.contains(&text_of(&place.join(&name))?);
+                let real = directory.canonicalize().map_err(|error| unreadable(directory, &error))?;
+                if !is_signed && !is_tracked(&real.join(name))? {
+                    continue;
+                }
+            }
+            kept.push(entry);
+        }
+        Ok(kept)
+    }
+
     /// `top` is the input that the user has named.
     fn add_listed(&mut self, path: &Path, place: &Path, top: &Path) -> Result<(), Error> {
         let facts = path.metadata().map_err(|error| match path.read_link() {
@@ -703,7 +705,8 @@ impl Inputs {
         })?;
         if facts.is_dir() {
             let entries = std::fs::read_dir(path).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
-            let mut entries = without_litter(path, entries.map_err(|error| unreadable(path, &error))?)?;
+            let entries = entries.map_err(|error| unreadable(path, &error))?;
+            let mut entries = self.without_litter(path, place, entries)?;
             entries.sort_by_key(std::fs::DirEntry::file_name);
             self.local.note_named(Some(path), place, PathContent::Directory, 0);
             self.local.used.borrow_mut().listed.insert(path.to_owned());

@@ -32,6 +32,8 @@ pub struct LocalSettings {
     pub rehashes: bool,
     /// By the real path of each project.
     pub decided: BTreeMap<PathBuf, Decided>,
+    /// The places at which a proof names files of a file manager. A verifier must read these.
+    pub signed_litter: BTreeSet<String>,
 }
 
 /// A path that a task would get, or that is left out.
@@ -64,6 +66,7 @@ pub(crate) struct Local {
     /// The project that only a file of defaults has named.
     pub(crate) confined: RefCell<Option<PathBuf>>,
     decided: BTreeMap<PathBuf, Decided>,
+    pub(crate) signed_litter: BTreeSet<String>,
     pub(crate) keeps_ignored_directories: Cell<bool>,
     pub(crate) digest_cache: DigestCache,
     forms: LinuxForms,
@@ -86,8 +89,11 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(crate) fn new(LocalSettings { walk, digest_cache, rehashes, decided }: LocalSettings) -> Local {
-        Local { walk, decided, digest_cache: DigestCache::open(digest_cache, rehashes), ..Local::default() }
+    pub(crate) fn new(
+        LocalSettings { walk, digest_cache, rehashes, decided, signed_litter }: LocalSettings,
+    ) -> Local {
+        let digest_cache = DigestCache::open(digest_cache, rehashes);
+        Local { walk, decided, signed_litter, digest_cache, ..Local::default() }
     }
 
     pub(crate) fn form_of(&self, file: &Path, facts: &Metadata) -> LinuxForm {

@@ -1,6 +1,6 @@
 //! The way in which a command reads local files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use grey_files::{Decided, Walk};
@@ -58,6 +58,7 @@ impl Reading {
             digest_cache: cache_directory().map(|cache| cache.join("digests")),
             rehashes: self.rehashes(),
             decided,
+            ..LocalSettings::default()
         }
     }
 }
@@ -66,6 +67,7 @@ impl Reading {
 pub fn for_verification(
     results: Option<&Path>,
     checkout: Option<&Checkout>,
+    signed_litter: BTreeSet<String>,
     reporter: &dyn Reporter,
 ) -> Inputs {
     let walk = Walk {
@@ -75,5 +77,5 @@ pub fn for_verification(
         borrows_from: checkout.map(|checkout| checkout.work_tree.clone()),
         ..Walk::default()
     };
-    remote_inputs(reporter).reading(LocalSettings { walk, ..LocalSettings::default() })
+    remote_inputs(reporter).reading(LocalSettings { walk, signed_litter, ..LocalSettings::default() })
 }

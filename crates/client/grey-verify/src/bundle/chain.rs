@@ -1,6 +1,6 @@
 //! The tasks of a bundle, and the check that each got the files that the tasks before it wrote.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use grey_client::results::bundle::UNSUCCESSFUL_ATTACHMENT;
@@ -105,6 +105,23 @@ impl<K, V> ForLast<K, V> {
 }
 
 impl Chain {
+    /// The places at which tasks got files of a file manager.
+    pub(super) fn signed_litter(&self) -> BTreeSet<String> {
+        let mut places = BTreeSet::new();
+        let mut seen = ForLast::new();
+        for inputs in self.tasks.values().filter_map(Task::inputs) {
+            seen.get(&inputs.given, || {
+                for input in &inputs.given.files {
+                    let name = input.path.rsplit('/').next().unwrap_or_default();
+                    if grey_files::is_of_file_manager(name.as_bytes()) {
+                        places.insert(input.path.clone());
+                    }
+                }
+            });
+        }
+        places
+    }
+
     pub(super) fn attempts(&self) -> impl Iterator<Item = (u64, &Attempt)> {
         self.tasks.iter().filter_map(|(id, task)| Some((*id, task.attempt.as_deref()?)))
     }

@@ -303,7 +303,7 @@ fn compare_files(
     let copies = given.evidence.iter().filter_map(|path| in_commit(path));
     let evidence = Vec::from_iter(given.evidence.iter().cloned().chain(copies));
     let (compared, rules) = rules::compare(findings, |rules, is_indexed_as_cached, findings| {
-        let inputs = images.serve(for_verification(results, checkout, reporter));
+        let inputs = images.serve(for_verification(results, checkout, chain.signed_litter(), reporter));
         let context = grey_taskfile::Context {
             defaults: defaults.as_ref(),
             rules,
